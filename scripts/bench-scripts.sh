@@ -50,6 +50,9 @@ call('xadd', prefix .. 'events', 'maxlen', '~', 1000, '*', 'event', 'completed',
 call('del', job, job .. ':lock', job .. ':logs')
 return id"
 
+# The same, but the proxy cannot see where its keys come from.
+opaque=${queue/"redis.call, ARGV[1]"/"redis.call, ARGV[1]:lower()"}
+
 # use SETTING: sets script_keys, and checks that the proxy applies it.
 use() {
     local probe="for i = 1, 20 do redis.call('exists', 'probe' .. i) end" reply found=off
@@ -87,6 +90,7 @@ for ((round = 0; round < rounds; round++)); do
         {
             measure "12 computed keys, with a hash tag" "$queue" 1 "{mail}:id" "{mail}:" data
             measure "the same, with a placement rule" "$queue" 1 bull:mail:id bull:mail: data
+            measure "the same, with a computed prefix" "$opaque" 1 bull:mail:id bull:mail: data
             measure "one computed key, with a hash tag" "$computed" 1 "{user:42}" value
             measure "the same, with a computed command" "$indirect" 1 "{user:42}" value incr
             measure "only its KEYS" "$declared" 2 "{user:42}" "{user:42}:count" value
@@ -105,3 +109,34 @@ cut -f1 "$scratch/off" | awk '!seen[$0]++' | while read -r title; do
     awk -v title="$title" -v off="$(median "$title" off)" -v on="$(median "$title" refuse)" \
         'BEGIN { printf "| %s | %.1f | %.1f | %.2f |\n", title, off / 1000, on / 1000, on / off }'
 done
+
+# The sum of some fields of the servers' INFO.
+total() {
+    local server
+    for server in $(jq -r '.groups[].servers[]' "$scratch/cluster"); do
+        redis-cli -u "redis://$server" INFO
+    done | awk -F: -v fields="^($1)$" '$1 ~ fields { sum += $2 } END { print sum }'
+}
+
+# growth FIELDS DEPTH SCRIPT: by how much each EVAL raises these fields, in pipelines of this depth.
+growth() {
+    local before
+    before=$(total "$1")
+    redis-benchmark -h "${proxy%:*}" -p "${proxy##*:}" -q -c 1 -P "$2" -n "$calls" -r 1000000000 \
+        EVAL "$3" 1 "{user:42}" >"$scratch/load" 2>&1 || fail "$(cat "$scratch/load")"
+    echo $((($(total "$1") - before) / calls))
+}
+
+printf '\n| EVAL with a computed prefix | off, bytes | refuse, bytes |\n|---|--:|--:|\n'
+short="return redis.call('get', KEYS[1]:lower() .. ':n')"
+for setting in off refuse; do
+    use "$setting"
+    {
+        growth total_net_input_bytes 1 "$short"
+        growth total_net_input_bytes 50 "$short"
+        # redis-benchmark puts a random number in the place of `__rand_int__`.
+        growth 'used_memory_scripts|used_memory_lua' 50 "$short -- __rand_int__"
+    } >"$scratch/$setting"
+done
+printf '%s\n' "sent per call" "the same, in pipelines of 50" "kept per new text" |
+    paste - "$scratch/off" "$scratch/refuse" | sed 's/\t/ | /g; s/.*/| & |/'

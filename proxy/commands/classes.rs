@@ -118,7 +118,8 @@ pub(crate) const FAN_OUT: &[(&str, &str, &str)] = &[
     (
         "function|stats",
         "Running",
-        "from the master that runs a function, or else from the first group's master",
+        "from the master that runs a function, or else from the first group's master; a \
+         function with checks counts twice, and runs as `__codis_NAME`",
     ),
     ("function|dump", "First", "from the first group's master"),
     ("function|list", "First", "from the first group's master"),

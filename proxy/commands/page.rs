@@ -15,8 +15,8 @@ const HEAD: &str = "\
 
 Commands that are not listed belong to a module or to a newer server. The proxy asks all masters about them
 (`COMMAND INFO`), and forwards requests to the server that has their keys. Commands that see only the data of one
-server, such as `FT.SEARCH` and other index commands, `TS.MRANGE` and `GRAPH.LIST`, work with one group and are refused
-with several. `JSON.MGET` and `TS.MADD` are split like `MGET`.
+server, such as `FT.SEARCH` and other index commands, `TS.MRANGE` and `GRAPH.LIST`, need one group, or a
+[whole database](../using/placement.md#a-database-of-its-own). `JSON.MGET` and `TS.MADD` are split like `MGET`.
 
 ";
 

@@ -36,6 +36,8 @@ pub struct Rules {
     pub manual_failover: bool,
     /// A proxy that stops sends MOVING to clients that have asked for it.
     pub maint_notifications: bool,
+    /// `script_keys` applies to functions too.
+    pub checks_functions: bool,
 }
 
 /// One run of a server. All proxies use the same value for it.

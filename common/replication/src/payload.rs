@@ -89,6 +89,31 @@ pub fn open(payload: &[u8]) -> Option<(Kind, &[u8])> {
     Some((Kind { code, flavour }, value))
 }
 
+/// A payload of `FUNCTION DUMP` in which `change` has replaced the code of each library. `None` if
+/// it is damaged or has something else.
+pub fn with_libraries(
+    payload: &[u8],
+    mut change: impl FnMut(Vec<u8>) -> Vec<u8>,
+) -> Option<Vec<u8>> {
+    const FUNCTION: u8 = 245;
+    let (sealed, checksum) = payload.split_last_chunk::<8>()?;
+    let (mut rest, version) = sealed.split_last_chunk::<2>()?;
+    if crc_fast::checksum(CrcAlgorithm::Crc64Redis, sealed) != u64::from_le_bytes(*checksum) {
+        return None;
+    }
+    let mut out = Vec::with_capacity(payload.len());
+    while !rest.is_empty() {
+        let (mut code, value) = (Vec::new(), rest.strip_prefix(&[FUNCTION])?);
+        rest = &value[text::text(value, &mut code).ok()?..];
+        out.push(FUNCTION);
+        parts::write_text(&mut out, &change(code));
+    }
+    out.extend_from_slice(version);
+    let checksum = crc_fast::checksum(CrcAlgorithm::Crc64Redis, &out);
+    out.extend_from_slice(&checksum.to_le_bytes());
+    Some(out)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

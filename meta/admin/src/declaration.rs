@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
-use codis_state::placement::{extended, programs};
+use codis_state::placement::{extended, programs, whole_database};
 use serde::Deserialize;
 use toml::Value;
 
@@ -44,12 +44,14 @@ struct Rule {
     db: Option<u32>,
     keys: Option<String>,
     tag: Option<String>,
+    #[serde(default)]
+    whole: bool,
 }
 
 impl Rule {
     fn rules(self) -> Result<Vec<meta::PlacementRule>, String> {
         match self {
-            Self { program: Some(name), db: None, keys: None, tag: None } => {
+            Self { program: Some(name), db: None, keys: None, tag: None, whole: false } => {
                 let meant =
                     programs().iter().filter(|it| [&*it.name, ALL_PROGRAMS].contains(&&*name));
                 let rules: Vec<_> = meant.flat_map(|program| program.rules.clone()).collect();
@@ -62,13 +64,23 @@ impl Rule {
                     false => Ok(rules),
                 }
             }
-            Self { program: None, db: database, keys, tag: Some(tag) }
+            Self { program: None, db: Some(database), keys: None, tag, whole: true } => {
+                let rule = whole_database(database);
+                Ok(vec![meta::PlacementRule { tag: tag.unwrap_or(rule.tag.clone()), ..rule }])
+            }
+            Self { program: None, db: database, keys, tag: Some(tag), whole: false }
                 if database.is_some() || keys.is_some() =>
             {
-                Ok(vec![meta::PlacementRule { database, keys: keys.unwrap_or_default(), tag }])
+                Ok(vec![meta::PlacementRule {
+                    database,
+                    keys: keys.unwrap_or_default(),
+                    tag,
+                    whole: false,
+                }])
             }
             _ => {
-                Err("an entry of placement needs either `program`, or `tag` with `keys` or `db`"
+                Err("an entry of placement needs either `program`, or `tag` with `keys` or `db`, \
+                     or `db` with `whole = true`"
                     .into())
             }
         }

@@ -36,7 +36,18 @@ struct SlotRun {
 struct Rule {
     database: Option<u32>,
     keys: String,
-    tag: String,
+    #[serde(flatten)]
+    tag: Tag,
+}
+
+/// The tag of a whole database has another name, so that release 0.4 cannot read its rule. That
+/// release would leave keys out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum Tag {
+    #[serde(rename = "tag")]
+    OfUntagged(String),
+    #[serde(rename = "tag_of_whole")]
+    OfWhole(String),
 }
 
 /// What a key on a group's server is to the product.
@@ -72,7 +83,10 @@ impl Layout {
             }
         }
         let placement = state.placement.clone().unwrap_or_default();
-        let rule = |pb::PlacementRule { database, keys, tag }| Rule { database, keys, tag };
+        let rule = |pb::PlacementRule { database, keys, tag, whole }| {
+            let tag = if whole { Tag::OfWhole(tag) } else { Tag::OfUntagged(tag) };
+            Rule { database, keys, tag }
+        };
         let servers = |it: &pb::Group| it.servers.iter().map(|one| one.address.clone()).collect();
         Self {
             slots,
@@ -87,7 +101,10 @@ impl Layout {
     /// The placement rules.
     #[must_use]
     pub fn rules(&self) -> Vec<pb::PlacementRule> {
-        let rule = |Rule { database, keys, tag }| pb::PlacementRule { database, keys, tag };
+        let rule = |Rule { database, keys, tag }| match tag {
+            Tag::OfUntagged(tag) => pb::PlacementRule { database, keys, tag, whole: false },
+            Tag::OfWhole(tag) => pb::PlacementRule { database, keys, tag, whole: true },
+        };
         self.rules.iter().cloned().map(rule).collect()
     }
 

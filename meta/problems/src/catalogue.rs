@@ -942,6 +942,21 @@ table! { (Severity, Effect, Remedy);
          it, so its results may be wrong. What helps: {advice}"
         "{client} 的脚本在不拥有数据库 {database} 的键或频道 \"{key}\" 的服务器上\
          使用了它，结果可能有误。解决办法：{advice}";
+    RequestsRefused { count, command, pattern, database, client, advice } Risk Errors ListPlacement
+        "{count} {command} requests of {client} for {pattern} in database {database} were refused, because they need \
+         keys of several servers. What helps: {advice}"
+        "{client} 针对数据库 {database} 中 {pattern} 的 {count} 个 {command} 请求被拒绝，因为它们需要多台服务器上的键。\
+         解决办法：{advice}";
+    ScriptUnchecked { client, script, database, reason, advice } Risk DataLoss ListPlacement
+        "the script {script} of {client} in database {database} may use keys of other servers unnoticed: {reason}. \
+         What helps: {advice}"
+        "{client} 在数据库 {database} 中的脚本 {script} 可能使用其他服务器上的键而不被发现：{reason}。\
+         解决办法：{advice}";
+    ScriptListsUntagged { client, key, database, advice } Note None ListPlacement
+        "a script of {client} lists the keys \"{key}\" of database {database}. It misses those with a hash tag that \
+         are on other servers. If there are such keys: {advice}"
+        "{client} 的脚本列出数据库 {database} 的键 \"{key}\"。它会遗漏位于其他服务器上的带哈希标签的键。\
+         如果存在这样的键：{advice}";
 
     // Backups of the data.
     BackupOverdue { url, since, reason } Risk None ListBackups

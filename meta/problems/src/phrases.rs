@@ -210,9 +210,8 @@ table! { ();
     // What helps requests whose keys are on several servers.
     RunCommand { command } "{command}" "{command}";
     UseDatabase { command }
-        "the names of these keys have nothing in common: give the program its own database, as in redis://proxy/1, \
-         whose keys are all in one slot: {command}"
-        "这些键的名称没有共同之处：请让该程序使用自己的数据库，例如 redis://proxy/1，其中的键都在一个槽位：{command}";
+        "give the program its own database, as in redis://proxy/1, and keep that on one server: {command}"
+        "请让该程序使用自己的数据库，例如 redis://proxy/1，并将其保留在一台服务器上：{command}";
     UseOneGroup {}
         "these requests need all data on one server, and no rule helps: stop sending them, or keep one group"
         "这些请求需要所有数据位于同一台服务器，任何规则都无济于事：请停止发送，或只保留一个组";

@@ -327,6 +327,17 @@ table! { ();
         "{server} 没有迁移所需的复制积压缓冲区：请检查其 repl-backlog-size";
     UnlikeRedis { server, command }
         "{server} does not answer {command} as Redis does" "{server} 对 {command} 的回复与 Redis 不同";
+    IndexStays { index, database, server }
+        "the search index {index} of database {database} cannot leave {server}: leave the database there, or drop \
+         the index and create it again after the move"
+        "数据库 {database} 的搜索索引 {index} 无法离开 {server}：请将该数据库留在原处，或删除索引并在迁移后重新创建";
+    HiddenCode {}
+        "it can run code that its text does not show, as with loadstring" "它可以运行其文本中看不到的代码，例如通过 loadstring";
+    ScriptTooLarge {} "it is too large for checks" "它太大，无法检查";
+    NotLua {} "it is not written in Lua" "它不是用 Lua 编写的";
+    PlainLibrary {}
+        "its library has no checks, which FUNCTION LOAD REPLACE through a proxy adds if it can"
+        "它的库没有检查；通过代理执行 FUNCTION LOAD REPLACE 会尽可能添加检查";
     CommandMissing { server, command }
         "{server} does not support {command}, which moves need: keep it under its own name (rename-command)"
         "{server} 不支持迁移所需的 {command}：请保留该命令的原名（rename-command）";

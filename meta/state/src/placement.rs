@@ -1,8 +1,9 @@
-//! Placement rules: which keys without a hash tag are stored together.
+//! Placement rules: which keys are stored together.
 //!
 //! A rule selects keys by a pattern, by their database, or by both, and assigns them a hash tag.
-//! The keys are then in the slot of that tag, as if it was part of their names. A hash tag in the
-//! key itself takes precedence. If several rules match a key, the first one applies.
+//! The keys are then in the slot of that tag, as if it was part of their names. A rule for a
+//! *whole* database decides first, then a hash tag in the key itself, and then the first other rule
+//! that matches.
 //!
 //! In a pattern, `<name>` matches one or more characters, up to the character that follows it in
 //! the pattern. A `*` at the end matches the rest of the key, which may be empty. `\` escapes the
@@ -11,6 +12,7 @@
 //! Proxies and the code that moves keys both use this module, so that they always agree.
 
 mod advice;
+mod kinds;
 mod lua;
 mod programs;
 
@@ -18,7 +20,8 @@ use codis_conventions::shell;
 use codis_conventions::slots::{self, SLOT_COUNT, hash_tag};
 use codis_proto::meta::v1 as pb;
 
-pub use advice::{Advice, Suggestion, advise, merge, merged, slots_of, stem, suggest};
+pub use advice::{Advice, Suggestion, advise, is_cured, joins, slots_of, suggest};
+pub use kinds::{fails, is_same_kind, merge, merged, pattern_of_kind, stem};
 pub use programs::{Program, programs};
 
 /// How many names a pattern can have.
@@ -27,14 +30,26 @@ const NAMES_MAX: usize = 4;
 /// The number of bits in the index of [`Placement`].
 const STARTS: usize = 2048;
 
+/// The pattern of a whole database in a topology. Proxies before release 0.5 cannot read it, so
+/// they refuse the topology. Otherwise they would look for keys with hash tags on other servers.
+pub(crate) const WHOLE_FOR_PROXIES: &str = "**";
+
 /// The keys that a rule applies to, as text.
 #[must_use]
 pub fn shown(rule: &pb::PlacementRule) -> String {
     match (rule.database, &rule.keys[..]) {
+        (Some(database), "") if rule.whole => format!("the whole database {database}"),
         (Some(database), "") => format!("all keys of database {database}"),
         (Some(database), keys) => format!("keys {keys:?} of database {database}"),
         (None, keys) => format!("keys {keys:?}"),
     }
+}
+
+/// The rule that keeps a whole database in one slot. Each database gets another tag.
+#[must_use]
+pub fn whole_database(database: u32) -> pb::PlacementRule {
+    let tag = format!("db{database}");
+    pb::PlacementRule { database: Some(database), keys: String::new(), tag, whole: true }
 }
 
 /// The list of `rules` after more have been added. The first rule that matches a key decides, so a
@@ -42,7 +57,8 @@ pub fn shown(rule: &pb::PlacementRule) -> String {
 /// their keys out of a database that is meant to be in one slot.
 #[must_use]
 pub fn extended(rules: &[pb::PlacementRule], more: &[pb::PlacementRule]) -> Vec<pb::PlacementRule> {
-    let breadth = |rule: &pb::PlacementRule| (rule.database.is_none(), rule.keys.is_empty());
+    let breadth =
+        |rule: &pb::PlacementRule| (!rule.whole, rule.database.is_none(), rule.keys.is_empty());
     let mut rules = rules.to_vec();
     for rule in more {
         if !rules.contains(rule) {
@@ -74,6 +90,8 @@ struct Rule {
     tag: Vec<Part>,
     /// The slot of the tag, if the tag contains no names.
     slot: Option<u16>,
+    /// It applies to keys with a hash tag too.
+    is_whole: bool,
 }
 
 /// Parses text with names in `<>` into parts.
@@ -152,11 +170,13 @@ impl Parts<'_> {
 impl Rule {
     fn of(rule: &pb::PlacementRule) -> Result<Rule, String> {
         let mut names = Vec::new();
-        let (keys, open) = match &rule.keys[..] {
+        let text = if rule.whole && rule.keys == WHOLE_FOR_PROXIES { "" } else { &rule.keys };
+        let (keys, open) = match text {
             "" if rule.database.is_none() => {
                 return Err("a rule needs a database, a pattern of keys, or both".into());
             }
             "" => (Vec::new(), true),
+            _ if rule.whole => return Err("a rule for a whole database has no pattern".into()),
             keys => Parts { names: &mut names, defines: true }.of(keys)?,
         };
         if rule.tag.is_empty() {
@@ -173,7 +193,8 @@ impl Rule {
             [Part::Text(tag)] => Some(slots::slot(tag)),
             _ => None,
         };
-        Ok(Rule { database: rule.database, text: rule.keys.clone(), keys, open, tag, slot })
+        let (database, text, is_whole) = (rule.database, text.to_owned(), rule.whole);
+        Ok(Rule { database, text, keys, open, tag, slot, is_whole })
     }
 
     /// What the names match in `key`, or `None` if the rule does not apply to it.
@@ -229,6 +250,15 @@ impl Rule {
     }
 }
 
+/// Keys that are in one slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Neighbours<'k> {
+    /// They begin with this.
+    pub prefix: &'k [u8],
+    /// If not set, a key with a `{` is not among them, because it may have a hash tag.
+    pub allows_braces: bool,
+}
+
 /// Rules in their order; see the module documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
@@ -273,6 +303,7 @@ impl Placement {
             }
             placement.rules.push(rule);
         }
+        placement.rules.sort_by_key(|rule| !rule.is_whole);
         Ok(placement)
     }
 
@@ -307,8 +338,9 @@ impl Placement {
 
     #[inline(never)]
     fn find(&self, database: u32, key: &[u8]) -> Option<u16> {
-        if hash_tag(key).is_some() {
-            return None;
+        let whole = self.of_whole(database);
+        if whole.is_some() || hash_tag(key).is_some() {
+            return whole;
         }
         let rules = self.rules.iter().filter(|rule| rule.database.is_none_or(|of| of == database));
         rules.into_iter().find_map(|rule| Some(rule.slot(key, &rule.find(key)?)))
@@ -323,6 +355,18 @@ impl Placement {
     #[must_use]
     pub fn place(&self, database: u32, key: &[u8]) -> u16 {
         self.slot(database, key).unwrap_or_else(|| slots::slot(key))
+    }
+
+    /// The databases that are in one slot whatever the hash tags of their keys, with these slots.
+    pub fn whole_databases(&self) -> impl Iterator<Item = (u32, u16)> {
+        let whole = self.rules.iter().take_while(|rule| rule.is_whole);
+        whole.filter_map(|rule| rule.database.zip(rule.slot))
+    }
+
+    /// The slot of a database, if it is one of [`Self::whole_databases`].
+    #[must_use]
+    pub fn of_whole(&self, database: u32) -> Option<u16> {
+        self.whole_databases().find(|(of, _)| *of == database).map(|(_, slot)| slot)
     }
 
     /// The slot of all keys without a hash tag in a database, if they share one.
@@ -343,18 +387,22 @@ impl Placement {
         Some(rule.slot(prefix, &rule.find(prefix).filter(|_| rule.open)?))
     }
 
-    /// The length of a prefix of `key` such that all keys with it are in the slot of `key`, unless
-    /// a `{` follows it.
+    /// Which other keys are in the slot of `key`, as far as their beginning shows that.
     #[must_use]
-    pub fn shared_prefix(&self, database: u32, key: &[u8]) -> Option<usize> {
+    pub fn neighbours<'k>(&self, database: u32, key: &'k [u8]) -> Option<Neighbours<'k>> {
+        if self.of_whole(database).is_some() {
+            return Some(Neighbours { prefix: &[], allows_braces: true });
+        }
         if let Some(tag) = hash_tag(key) {
-            return Some(key.iter().position(|byte| *byte == b'{')? + tag.len() + 2);
+            let end = key.iter().position(|byte| *byte == b'{')? + tag.len() + 2;
+            return Some(Neighbours { prefix: &key[..end], allows_braces: true });
         }
         let mut rules =
             self.rules.iter().filter(|rule| rule.database.is_none_or(|of| of == database));
         let (_, end) = rules.find_map(|rule| rule.find_with_end(key))?;
         let prefix = &key[..end];
-        (!prefix.contains(&b'{') && self.of_prefix(database, prefix).is_some()).then_some(end)
+        let is_shared = !prefix.contains(&b'{') && self.of_prefix(database, prefix).is_some();
+        is_shared.then_some(Neighbours { prefix, allows_braces: false })
     }
 
     /// The commands that remove the rules which apply to a key in only one of these databases.
@@ -378,7 +426,7 @@ mod tests {
     use super::*;
 
     fn rule(database: Option<u32>, keys: &str, tag: &str) -> pb::PlacementRule {
-        pb::PlacementRule { database, keys: keys.into(), tag: tag.into() }
+        pb::PlacementRule { database, keys: keys.into(), tag: tag.into(), whole: false }
     }
 
     fn placement(rules: &[pb::PlacementRule]) -> Placement {
@@ -432,6 +480,20 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_for_a_whole_database_decides_before_hash_tags_and_all_other_rules() {
+        let older = [rule(Some(1), "own:*", "own"), rule(Some(2), "", "db2")];
+        let rules = extended(&older, &[whole_database(1)]);
+        assert!(rules[0].whole);
+        for rules in [rules.clone(), rules.into_iter().rev().collect()] {
+            let slot = |database, key: &str| placement(&rules).place(database, key.as_bytes());
+            for key in ["own:a", "{tag}", "{}", ""] {
+                assert_eq!(slot(1, key), slots::slot(b"db1"), "{key}");
+            }
+            assert_eq!([0, 2].map(|of| slot(of, "{tag}")), [slots::slot(b"tag"); 2]);
+        }
+    }
+
+    #[test]
     fn a_pattern_can_end_exactly_begin_with_a_name_and_have_any_character() {
         let rules = placement(&[
             rule(None, "<user>-cart", "<user>"),
@@ -459,6 +521,7 @@ mod tests {
             (rule(None, "a:<b>", "<c>"), "does not have"),
             (rule(None, "<a>:<b>:<c>:<d>:<e>", "t"), "more than 4 names"),
             (rule(None, "a\\", "t"), "ends with"),
+            (pb::PlacementRule { keys: "a*".into(), ..whole_database(1) }, "has no pattern"),
         ] {
             let error = Placement::of(std::slice::from_ref(&wrong)).expect_err("it is no rule");
             assert!(error.contains(reason), "{wrong:?}: {error}");
@@ -492,7 +555,8 @@ mod tests {
         for prefix in ["q:mail", "my:", "my:o", "only", "other", ""] {
             assert_eq!(slot(prefix), None, "{prefix}");
         }
-        let shared = |key: &str| placement(&rules).shared_prefix(0, key.as_bytes());
+        let shared =
+            |key: &str| Some(placement(&rules).neighbours(0, key.as_bytes())?.prefix.len());
         assert_eq!(["q:mail:wait", "a{b}c", "my:own:1"].map(shared), [Some(7), Some(4), Some(7)]);
         assert_eq!(["my:a", "only", "other", "q:{:1"].map(shared), [None; 4]);
     }

@@ -76,6 +76,20 @@ pub(super) fn refuse_preparing(data: &pb::State) -> Result<(), Refusal> {
     })
 }
 
+/// Rules in which each whole database has this pattern: that for proxies, or none.
+pub(super) fn with_whole_as(rules: &[pb::PlacementRule], keys: &str) -> Vec<pb::PlacementRule> {
+    let mut rules = rules.to_vec();
+    rules.iter_mut().filter(|rule| rule.whole).for_each(|rule| keys.clone_into(&mut rule.keys));
+    rules
+}
+
+/// Whether a rule for a whole database is in force, or will be.
+pub(super) fn has_whole(data: &pb::State) -> bool {
+    let Some(placement) = &data.placement else { return false };
+    let next = placement.change.iter().flat_map(|change| &change.rules);
+    placement.rules.iter().chain(next).any(|rule| rule.whole)
+}
+
 /// The group of each slot; 0 if it is offline.
 pub fn groups_of_slots(data: &pb::State) -> Vec<u32> {
     data.slots.iter().map(|slot| slot.group).collect()
@@ -100,12 +114,16 @@ pub(super) fn check_rules(rules: &[pb::PlacementRule]) -> Result<(), String> {
     for (place, rule) in rules.iter().enumerate() {
         text::check_text("pattern of keys", &rule.keys, TEXT_BYTES_MAX).map_err(|e| e.message)?;
         text::check_text("tag", &rule.tag, TEXT_BYTES_MAX).map_err(|error| error.message)?;
-        let same = |other: &pb::PlacementRule| {
+        if rule.whole && !rule.keys.is_empty() {
+            return Err("a rule for a whole database has no pattern".into());
+        }
+        let same = |other: &&pb::PlacementRule| {
             (other.database, &other.keys) == (rule.database, &rule.keys)
         };
-        if rules[..place].iter().any(same) {
+        if let Some(other) = rules[..place].iter().find(same) {
             let about = placement::shown(rule);
-            return Err(format!("there is a rule for {about} with another tag: remove it first"));
+            let how = if other.tag == rule.tag { "of another kind" } else { "with another tag" };
+            return Err(format!("there is a rule for {about} {how}: remove it first"));
         }
     }
     placement::Placement::of(rules).map(drop)
@@ -134,7 +152,11 @@ pub(super) fn edit(data: &mut pb::State, change: &pb::PlacementEdit) -> Result<(
     })?;
     let mut rules = waiting.map_or_else(|| placement.rules.clone(), |waiting| waiting.rules);
     for rule in &change.remove {
-        let place = rules.iter().position(|known| known == rule).ok_or_else(|| {
+        // Programs of release 0.4 drop `whole` from a rule that they have read.
+        let is_it = |known: &pb::PlacementRule| {
+            (known.database, &known.keys, &known.tag) == (rule.database, &rule.keys, &rule.tag)
+        };
+        let place = rules.iter().position(is_it).ok_or_else(|| {
             let message = format!("there is no rule for {}: list them", placement::shown(rule));
             Refusal::new(Code::PlacementUnknown, message)
         })?;

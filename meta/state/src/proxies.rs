@@ -99,6 +99,12 @@ fn check_product(data: &pb::State, change: &pb::ProxyRegister) -> Result<(), Ref
             change.version, change.protocol
         )
     })?;
+    let knows_rules = change.protocol >= version::V5 || !super::placement_rules::has_whole(data);
+    Refusal::unless(knows_rules, Code::ProxyTooOld, || {
+        "the proxy is older than release 0.5, and cannot follow the placement rule for a whole \
+         database: upgrade the proxy"
+            .into()
+    })?;
     let foreign = change.cluster != 0 && change.cluster != data.cluster;
     Refusal::unless(!foreign, Code::ProductMismatch, || {
         "the proxy's persisted topology is from another metadata group of the same product name: \

@@ -178,13 +178,12 @@ fn adopt(
         data.slots.iter().map(|slot| restored.has_proxies && slot.group != 0).collect();
     restored.in_doubt.iter().for_each(|slot| served[*slot as usize] = false);
     let rules = data.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
-    if rules != topology.placement {
+    let newer = super::placement_rules::with_whole_as(&topology.placement, "");
+    if rules != newer {
         Refusal::unless(!served.contains(&true), Code::SlotOwned, || {
-            let rules = &topology.placement;
-            format!("clients have written since, but without its placement rules: {rules:?}")
+            format!("clients have written since, but without its placement rules: {newer:?}")
         })?;
-        let rules = topology.placement.clone();
-        data.placement = Some(pb::Placement { rules, ..Default::default() });
+        data.placement = Some(pb::Placement { rules: newer, ..Default::default() });
     }
     // The others have changed since the restore, and know better.
     let epoch = restored.epoch;

@@ -75,15 +75,27 @@ impl From<News> for wire::Scripts {
 struct Shelf {
     scripts: BTreeMap<u64, (Script, u64)>,
     bytes: usize,
+    /// The room that all scripts so far have taken: their bytes, or their share of [`BYTES_MAX`].
+    taken: u64,
+}
+
+/// Where a script is.
+#[derive(Debug, Clone, Copy)]
+struct Place {
+    loaded: bool,
+    serial: u64,
+    /// [`Shelf::taken`] before it was added.
+    taken: u64,
 }
 
 /// A bounded set of scripts. If there is no room, the oldest are removed. Those of EVAL cannot
-/// displace those of SCRIPT LOAD, because some programs send another text with each call.
+/// displace those of SCRIPT LOAD, because some programs send another text with each call. A script
+/// that is called by its digest [counts as loaded again](Library::renew).
 #[derive(Debug, Default)]
 pub struct Library {
     /// By [`Script::loaded`].
     shelves: [Shelf; 2],
-    places: HashMap<Digest, (bool, u64)>,
+    places: HashMap<Digest, Place>,
     flushed: u64,
     /// The latest stamp of a script.
     latest: u64,
@@ -112,8 +124,23 @@ impl Library {
     /// The script with this digest.
     #[must_use]
     pub fn get(&self, digest: &Digest) -> Option<&Script> {
-        let (loaded, serial) = self.places.get(digest)?;
+        let Place { loaded, serial, .. } = self.places.get(digest)?;
         self.shelves[usize::from(*loaded)].scripts.get(serial).map(|(script, _)| script)
+    }
+
+    /// Whether later scripts have taken one in `parts` of the room since this one was added.
+    fn is_older_than(&self, digest: &Digest, parts: u64) -> bool {
+        self.places.get(digest).is_some_and(|place| {
+            self.shelves[usize::from(place.loaded)].taken - place.taken > BYTES_MAX as u64 / parts
+        })
+    }
+
+    /// Keeps a script that is called by its digest. Returns the news for others, if there is any.
+    pub fn renew(&mut self, digest: &Digest, unix_us: u64) -> Option<News> {
+        let script = self.get(digest).filter(|it| !it.loaded || self.is_older_than(digest, 2))?;
+        let script = Script { stamp: self.stamp(unix_us), loaded: true, ..script.clone() };
+        self.add(script.clone(), OWN);
+        Some(News { flushed: 0, scripts: vec![script] })
     }
 
     /// Applies news from [`OWN`] or from the [`Peer`] with this number.
@@ -130,7 +157,12 @@ impl Library {
     }
 
     fn add(&mut self, script: Script, source: u64) {
-        let is_known = self.get(&script.digest).is_some_and(|known| known.loaded >= script.loaded);
+        // Another library may find a script old a little earlier than this one does.
+        let is_renewed = |known: &Script| {
+            script.loaded && script.stamp > known.stamp && self.is_older_than(&script.digest, 4)
+        };
+        let known = self.get(&script.digest);
+        let is_known = known.is_some_and(|it| it.loaded >= script.loaded && !is_renewed(it));
         if is_known || script.stamp <= self.flushed || script.bytes() > BYTES_MAX {
             return;
         }
@@ -146,13 +178,15 @@ impl Library {
         self.changes += 1;
         self.latest = self.latest.max(script.stamp);
         let serial = self.serial();
-        self.places.insert(script.digest, (script.loaded, serial));
+        let taken = self.shelves[place].taken;
+        self.places.insert(script.digest, Place { loaded: script.loaded, serial, taken });
+        self.shelves[place].taken += script.bytes().max(BYTES_MAX / SCRIPTS_MAX) as u64;
         self.shelves[place].bytes += script.bytes();
         self.shelves[place].scripts.insert(serial, (script, source));
     }
 
     fn remove(&mut self, digest: &Digest) {
-        let Some((loaded, serial)) = self.places.remove(digest) else { return };
+        let Some(Place { loaded, serial, .. }) = self.places.remove(digest) else { return };
         let shelf = &mut self.shelves[usize::from(loaded)];
         shelf.bytes -= shelf.scripts.remove(&serial).map_or(0, |(script, _)| script.bytes());
     }
@@ -237,6 +271,23 @@ mod tests {
         (0..20).for_each(|number| library.merge(news(10_000 + number, 1 << 20, 1, false), OWN));
         assert_eq!((library.places.len(), library.shelves[0].bytes), (17, BYTES_MAX));
         assert!(library.get(&digest(0)).is_some());
+    }
+
+    #[test]
+    fn a_script_in_use_stays_in_every_library_while_many_others_pass() {
+        let (mut own, mut other, mut renewals) = (Library::default(), Library::default(), 0);
+        own.merge(news(0, 1, 1, false), OWN);
+        for number in 1..6 * SCRIPTS_MAX {
+            if let Some(news) = own.renew(&digest(0), 0) {
+                renewals += 1;
+                other.merge(news, 1);
+            }
+            for library in [&mut own, &mut other] {
+                library.merge(news(number, 1, 1, number % 2 == 0), OWN);
+                assert!(library.get(&digest(0)).is_some(), "{number}");
+            }
+        }
+        assert!(renewals < 10, "{renewals}");
     }
 
     #[test]

@@ -28,7 +28,10 @@ pub fn of(data: &pb::State) -> pb::Topology {
         slots,
         moves: old_versions::v1::move_rules(data),
         removals: data.removals,
-        placement: data.placement.as_ref().map(|all| all.rules.clone()).unwrap_or_default(),
+        placement: placement_rules::with_whole_as(
+            data.placement.as_ref().map_or(&[], |all| &all.rules),
+            crate::placement::WHOLE_FOR_PROXIES,
+        ),
         rules: (data.version >= version::V4 && has_servers).then(|| rules(data)),
     }
 }
@@ -44,6 +47,7 @@ fn rules(data: &pb::State) -> pb::ProxyRules {
         script_keys: script_keys.into(),
         manual_failover: leaves_it && data.sentinels.is_empty(),
         maint_notifications: settings::flag(data, Setting::MaintNotifications),
+        checks_functions: data.version >= version::V5,
     }
 }
 

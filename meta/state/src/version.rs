@@ -155,6 +155,18 @@ impl State {
             Some(Change::ProductCreate(_)) if self.data.product.is_empty() => VERSION,
             _ => stored(self.data.version),
         };
+        let rules = match &command.change {
+            Some(Change::PlacementEdit(edit)) => &edit.add[..],
+            Some(Change::GoalSet(set)) => {
+                let placement = set.goal.as_ref().and_then(|goal| goal.placement.as_ref());
+                placement.map_or(&[][..], |placement| &placement.rules)
+            }
+            _ => &[],
+        };
+        // Older members would store such a rule as one for keys without a hash tag.
+        if rules.iter().any(|rule| rule.whole) {
+            need(&self.data, V5, "a whole database cannot be placed")?;
+        }
         // A member that has not received the state yet does not know the version.
         let is_v1 = self.data.version == V1 && !self.data.product.is_empty();
         match &mut command.change {

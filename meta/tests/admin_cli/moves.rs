@@ -173,7 +173,8 @@ fn rules_are_added_as_typed_or_by_program_name_and_removed_by_their_keys() {
 
 /// Requests that a rule would allow.
 fn suggest(fake: &Fake) {
-    let rule = meta::PlacementRule { database: None, keys: "my:*".into(), tag: "my".into() };
+    let rule =
+        meta::PlacementRule { database: None, keys: "my:*".into(), tag: "my".into(), whole: false };
     let request = CrossSlot {
         command: "rename".into(),
         keys: vec![b"my:a".to_vec(), b"my:b".to_vec()],

@@ -434,6 +434,12 @@ pub struct CrossSlot {
     /// got no error because `script_keys` is `report`.
     #[prost(uint64, tag = "7")]
     pub strayed: u64,
+    /// Set if a script may be wrong for another reason than these keys. `strayed` is then above 0.
+    #[prost(enumeration = "ScriptDoubt", tag = "8")]
+    pub doubt: i32,
+    /// The digest of the latest such script, or the name of the function.
+    #[prost(string, tag = "9")]
+    pub script: ::prost::alloc::string::String,
 }
 /// A master that does not answer a proxy.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -614,6 +620,48 @@ pub struct SlotRun {
     pub last: u32,
     #[prost(message, optional, tag = "3")]
     pub slot: ::core::option::Option<super::super::meta::v1::TopologySlot>,
+}
+/// Why a script may have a wrong result, although it has not been refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ScriptDoubt {
+    None = 0,
+    /// It lists keys that a rule keeps on its server. Those with a hash tag may be elsewhere.
+    ListsUntagged = 1,
+    /// The others are not checked. It may run code that its text does not show, as with `loadstring`.
+    HiddenCode = 2,
+    TooLarge = 3,
+    NotLua = 4,
+    /// The function's library on the server has no checks.
+    PlainLibrary = 5,
+}
+impl ScriptDoubt {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::None => "SCRIPT_DOUBT_NONE",
+            Self::ListsUntagged => "SCRIPT_DOUBT_LISTS_UNTAGGED",
+            Self::HiddenCode => "SCRIPT_DOUBT_HIDDEN_CODE",
+            Self::TooLarge => "SCRIPT_DOUBT_TOO_LARGE",
+            Self::NotLua => "SCRIPT_DOUBT_NOT_LUA",
+            Self::PlainLibrary => "SCRIPT_DOUBT_PLAIN_LIBRARY",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SCRIPT_DOUBT_NONE" => Some(Self::None),
+            "SCRIPT_DOUBT_LISTS_UNTAGGED" => Some(Self::ListsUntagged),
+            "SCRIPT_DOUBT_HIDDEN_CODE" => Some(Self::HiddenCode),
+            "SCRIPT_DOUBT_TOO_LARGE" => Some(Self::TooLarge),
+            "SCRIPT_DOUBT_NOT_LUA" => Some(Self::NotLua),
+            "SCRIPT_DOUBT_PLAIN_LIBRARY" => Some(Self::PlainLibrary),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod link_client {

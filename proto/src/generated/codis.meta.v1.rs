@@ -546,7 +546,7 @@ pub struct BackupResult {
     #[prost(uint64, tag = "8")]
     pub bytes: u64,
 }
-/// Where keys without a hash tag are placed: see docs/using/placement.md.
+/// Where keys are placed: see docs/using/placement.md.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlacementRule {
     /// The database of the keys. If not set, the rule applies to all databases.
@@ -558,6 +558,10 @@ pub struct PlacementRule {
     /// The hash tag that decides the slot of the keys.
     #[prost(string, tag = "3")]
     pub tag: ::prost::alloc::string::String,
+    /// The rule has all keys of its database, also those with a hash tag, and goes before all others.
+    /// It has no pattern. Other rules apply only to keys without a hash tag. Since cluster version 5.
+    #[prost(bool, tag = "4")]
+    pub whole: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Placement {
@@ -1129,7 +1133,8 @@ pub struct Topology {
     /// proxy never receives. A fence at that epoch shuts it out permanently.
     #[prost(uint64, tag = "5")]
     pub removals: u64,
-    /// Which keys without a hash tag are placed together. The first matching rule applies.
+    /// Which keys are placed together. The first matching rule applies. A rule with `whole` has the
+    /// pattern "\*\*" here, which older proxies refuse.
     #[prost(message, repeated, tag = "6")]
     pub placement: ::prost::alloc::vec::Vec<PlacementRule>,
     /// Set from cluster version 4 on, if there are groups.
@@ -1147,6 +1152,9 @@ pub struct ProxyRules {
     /// A proxy that stops sends MOVING to clients that have asked for it.
     #[prost(bool, tag = "3")]
     pub maint_notifications: bool,
+    /// `script_keys` applies to functions too, because all proxies can hide the checks in libraries.
+    #[prost(bool, tag = "4")]
+    pub checks_functions: bool,
 }
 /// One master and its replicas.
 #[derive(Clone, PartialEq, ::prost::Message)]

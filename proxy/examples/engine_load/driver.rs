@@ -118,6 +118,7 @@ impl Driver {
             database: None,
             keys: format!("{}{number}:<queue>:*", ["bull", "rq", "resque", "asgi"][number % 4]),
             tag: "<queue>".into(),
+            whole: false,
         };
         let rules: Vec<PlacementRule> = (0..rules).map(rule).collect();
         let mut engine = Engine::new(Settings::new(&ProxyConfig::default(), "token"), 0, 0, 1);

@@ -21,6 +21,8 @@ static LEARNED: [OnceLock<Learned>; LEARNED_MAX] = [const { OnceLock::new() }; L
 struct Learned {
     description: Description,
     command: Command,
+    /// See [`in_whole_database`].
+    of_database: OnceLock<Option<CommandId>>,
 }
 
 /// A server's reply to `COMMAND INFO` about one command, corrected by [`modules`].
@@ -42,6 +44,11 @@ enum Keys {
     At(Vec<KeySpec>),
     /// It has none and concerns all data of a server.
     OneGroup,
+    /// It belongs to a module, and may use any key. So it is refused for this reason, except in a
+    /// whole database.
+    Hidden(&'static str),
+    /// The form of the last two for a whole database.
+    OfDatabase,
     /// The command cannot be served, for this reason.
     Refused(&'static str),
 }
@@ -83,7 +90,8 @@ impl From<Description> for Learned {
         let (route, specs, why) = match &description.keys {
             Keys::At(specs) => (Route::Keys, specs.clone(), ""),
             Keys::OneGroup => (Route::FanOut(FanOut::Single), Vec::new(), modules::NEEDS_ONE_GROUP),
-            Keys::Refused(why) => (Route::Unsupported, Vec::new(), *why),
+            Keys::OfDatabase => (Route::Keys, Vec::new(), ""),
+            Keys::Refused(why) | Keys::Hidden(why) => (Route::Unsupported, Vec::new(), *why),
         };
         let command = Command {
             name: description.name.clone().leak(),
@@ -94,7 +102,7 @@ impl From<Description> for Learned {
             subcommands: 0,
             why,
         };
-        Self { description, command }
+        Self { description, command, of_database: OnceLock::new() }
     }
 }
 
@@ -103,9 +111,27 @@ impl From<Description> for Learned {
 /// been reached.
 #[must_use]
 pub fn learn(name: &[u8], reply: &[u8]) -> Option<CommandId> {
-    let description = Description::read(name, reply)?;
+    register(&Description::read(name, reply)?)
+}
+
+/// The form of a command for a database that is in one slot, if it needs all keys on one server.
+#[must_use]
+pub fn in_whole_database(id: CommandId) -> Option<CommandId> {
+    let Learned { description, of_database, .. } = get(id)?;
+    if !matches!(description.keys, Keys::OneGroup | Keys::Hidden(_)) {
+        return None;
+    }
+    let other = || register(&Description { keys: Keys::OfDatabase, ..description.clone() });
+    *of_database.get_or_init(other)
+}
+
+pub(super) fn is_of_database(id: CommandId) -> bool {
+    get(id).is_some_and(|learned| learned.description.keys == Keys::OfDatabase)
+}
+
+fn register(description: &Description) -> Option<CommandId> {
     let same = |place: &OnceLock<Learned>| {
-        place.get_or_init(|| description.clone().into()).description == description
+        place.get_or_init(|| description.clone().into()).description == *description
     };
     LEARNED.iter().position(same).map(id)
 }
@@ -133,7 +159,10 @@ pub(super) fn is_in_category(id: CommandId, category: &str) -> bool {
 #[must_use]
 pub fn find(name: &[u8]) -> Option<CommandId> {
     let known = LEARNED.iter().map_while(OnceLock::get);
-    let is_it = |learned: &&Learned| learned.command.name.as_bytes().eq_ignore_ascii_case(name);
+    let is_it = |learned: &&Learned| {
+        learned.command.name.as_bytes().eq_ignore_ascii_case(name)
+            && learned.description.keys != Keys::OfDatabase
+    };
     let (place, _) = known.enumerate().filter(|(_, learned)| is_it(learned)).last()?;
     Some(id(place))
 }
@@ -149,6 +178,9 @@ impl Keys {
         let ranges_alone = specs
             .iter()
             .all(|spec| matches!((spec.begin, spec.find), (Begin::Index(_), Find::Range { .. })));
+        let is_for_clients =
+            flags.intersects(Flags::MODULE) && !flags.intersects(Flags::ADMIN | Flags::NOSCRIPT);
+        let hidden = if is_for_clients { Self::Hidden } else { Self::Refused };
         if flags.intersects(Flags::BLOCKING | Flags::PUBSUB) {
             Self::Refused("it may block the connection that clients share")
         } else if flags.intersects(Flags::NOSCRIPT) && !flags.intersects(Flags::MODULE) {
@@ -158,16 +190,13 @@ impl Keys {
             || (flags.intersects(Flags::MOVABLEKEYS) && ranges_alone)
         {
             // A module may also find keys by its own function, in addition to those it declares.
-            Self::Refused("the server does not report where all its keys are")
+            hidden("the server does not report where all its keys are")
         } else if !specs.is_empty() {
             Self::At(specs)
-        } else if flags.intersects(Flags::MODULE)
-            && flags.intersects(Flags::READONLY)
-            && !flags.intersects(Flags::ADMIN | Flags::NOSCRIPT)
-        {
+        } else if is_for_clients && flags.intersects(Flags::READONLY) {
             Self::OneGroup
         } else {
-            Self::Refused("it has no keys, and its effect on a server is unknown")
+            hidden("it has no keys, and its effect on a server is unknown")
         }
     }
 }

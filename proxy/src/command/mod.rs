@@ -38,7 +38,7 @@ pub use glob::{
     matches_exactly as glob_matches_exactly,
 };
 pub use keys::{KeysError, Streams, keys};
-pub use learned::{LEARNED_MAX, find as find_learned, learn};
+pub use learned::{LEARNED_MAX, find as find_learned, in_whole_database, learn};
 pub use lookup::{by_full_name as lookup_full_name, lookup, resolve};
 pub use refusal::{advice, copies_to, crossslot, crossslot_of_move, database, refusal};
 pub use reply::{CATEGORIES, in_category, is_in_category, reply};
@@ -79,6 +79,14 @@ impl CommandId {
     #[must_use]
     pub fn is_learned(self) -> bool {
         usize::from(self.0) >= COMMANDS.len()
+    }
+
+    /// Whether it is a result of [`in_whole_database`]. It has no keys, and runs in the slot of its
+    /// database.
+    #[inline]
+    #[must_use]
+    pub fn is_of_database(self) -> bool {
+        self.is_learned() && learned::is_of_database(self)
     }
 }
 

@@ -26,26 +26,32 @@ fn shown(key: Option<&[u8]>) -> String {
 /// different servers, with advice. `None` stands for an unknown key, of WATCH or of a script. `why`
 /// is the reason if other requests of its command are served.
 #[must_use]
-pub fn crossslot(database: u16, keys: [Option<&[u8]>; 2], why: Option<&str>) -> String {
+pub fn crossslot(
+    placement: &Placement,
+    database: u16,
+    keys: [Option<&[u8]>; 2],
+    why: Option<&str>,
+) -> String {
     let known: Vec<&[u8]> = keys.into_iter().flatten().collect();
     let [one, other] = keys.map(shown);
     let why = why.map(|why| format!(", and {why}")).unwrap_or_default();
-    let advice = advice(database, &known);
+    let advice = advice(placement, database, &known);
     format!("{CROSSSLOT}: {one} and {other} are on different servers{why}; {advice}")
 }
 
 /// What puts these keys on one server. It ends with a command, so that this can be pasted.
 #[must_use]
-pub fn advice(database: u16, keys: &[&[u8]]) -> String {
-    let advice = placement::advise(database.into(), keys);
-    let first = match advice {
-        Advice::Database(_) if database == 0 => "keep them in database 1 and ",
+pub fn advice(placement: &Placement, database: u16, keys: &[&[u8]]) -> String {
+    let advice = placement::advise(placement, database.into(), keys);
+    let how = match advice {
+        Advice::Database(own) if own != u32::from(database) => "keep them in database 1 and ",
         _ => "",
     };
-    let rule = advice.arguments().map(|arguments| {
-        format!(", or {first}place them together: codis-admin placement add {arguments}")
-    });
-    format!("give them the same hash tag, as in {{user:42}}:name{}", rule.unwrap_or_default())
+    let arguments = advice.arguments().unwrap_or_default();
+    format!(
+        "give them the same hash tag, as in {{user:42}}:name, or {how}place them together: \
+         codis-admin placement add {arguments}"
+    )
 }
 
 /// The error for a MOVE between two databases in which rules place the key on different servers.
@@ -115,7 +121,7 @@ mod tests {
 
     #[test]
     fn keys_on_different_servers_are_named_and_long_ones_cut() {
-        let text = crossslot(0, [Some(b"a\r\n"), Some(&[b'x'; 100])], None);
+        let text = crossslot(&Placement::default(), 0, [Some(b"a\r\n"), Some(&[b'x'; 100])], None);
         assert!(
             text.starts_with("CROSSSLOT Keys in request don't hash to the same slot: "),
             "{text}"
@@ -128,13 +134,17 @@ mod tests {
         for (one, other, rule) in [
             ("bull:mail:wait", "bull:mail:active", "--program bullmq"),
             ("my:job:1", "my:queue", "--keys 'my:*' --tag 'my'"),
-            ("a", "b", "--db 1 --tag one"),
+            ("a", "b", "--db 1 --whole"),
+            ("my:{a}", "my:{b}", "--db 1 --whole"),
         ] {
-            let text = crossslot(0, [Some(one.as_bytes()), Some(other.as_bytes())], None);
+            let text = crossslot(
+                &Placement::default(),
+                0,
+                [Some(one.as_bytes()), Some(other.as_bytes())],
+                None,
+            );
             assert!(text.ends_with(&format!("codis-admin placement add {rule}")), "{text}");
         }
-        let text = crossslot(0, [Some(b"{a}"), Some(b"{b}")], None);
-        assert!(!text.contains("placement"), "hash tags win: {text}");
     }
 
     #[test]

@@ -1,104 +1,136 @@
--- The checks that precede a client's script; see mod.rs. A line with three dashes begins a part.
--- A script gets only the parts that it needs, without comments, as one line.
--- `__codis_rules()` returns the placement rules: see `Placement::in_lua`.
+-- The checks that precede a client's code; see mod.rs. A line with three dashes begins a part.
+-- The code gets only the parts that it needs, without comments, as one line.
+--
+-- Each call sets two locals first:
+--   __codis_context  see context.rs. It begins with a pattern for keys that need no further check,
+--                    and is empty if nothing is to be checked.
+--   __codis_state    nil, until a key needs more than that pattern
+-- `__codis_keys` stands for the declared keys, and `__codis_rules` for `Placement::in_lua`.
+--
+-- A script creates its functions anew in each call. So there are few, and they share few locals.
 
 --- refusal
-local __codis_known, __codis_refusal, __codis_end = {}
-do
-  local slots, known, first = table.remove(ARGV), __codis_known, KEYS[1]
-  -- The database, the rules, the tag that was hashed last with the result, and the first finding.
-  local database, rules, hashed, found, note
-  -- Most scripts compute keys that begin like their first one. Those need no hashing.
-  local shared = slots:byte(130)
-  local prefix = shared < 255 and first and first:sub(1, shared)
-  for i = 1, #KEYS do known[KEYS[i]] = true end
+-- The error for a name, or nil if the code may use it. The name is that of a key, unless `kind` is:
+--   'channel'
+--   'select'        it is a database, which is used from now on
+--   'in'            the key is in the database `other`
+--   'sort', 'list'  it begins all keys that match the pattern `other`, and ends with the byte 255
+--   'all'           it stands for the keys of all databases
+local function __codis_refusal(name, kind, other)
+  local state = __codis_state
+  if not state then
+    local mode, database, slots, rest = __codis_context:match('%z(.)(%d+):()')
+    if not mode then return end
+    slots, rest = __codis_context:sub(slots, slots + 127), __codis_context:sub(slots + 128)
+    state = { refuses = mode == '!', database = database, slots = slots, rest = rest, known = {} }
+    for i = 1, #__codis_keys do state.known[__codis_keys[i]] = true end
+    __codis_state = state
+  end
+  if type(name) == 'number' then
+    -- Releases format numbers differently, except small integers.
+    local text = (name % 1 ~= 0 or math.abs(name) >= 1e6) and redis.pcall('echo', name)
+    name = type(text) == 'string' and text or ('%.17g'):format(name)
+  end
+  if type(name) ~= 'string' or not kind and state.known[name] then return end
+  if kind == 'select' then
+    state.database, state.known, __codis_context = name, {}, '^[^%s%S]'
+    return
+  end
+  if state.note and not state.refuses then return end
+  local database = kind == 'in' and tostring(other) or state.database
 
-  -- The error for a key or a channel, or nil if the script may use it. `selected` is a database.
-  -- With `glob`, the name stands for all keys that match it, and its last byte for their ends.
-  -- A script that `lists` such keys is only reported, because Redis Cluster allows that too.
-  __codis_refusal = function(name, channel, selected, glob, lists)
-    if selected then
-      database, prefix = tostring(selected), nil
-      for key in pairs(known) do known[key] = nil end
-    end
-    if type(name) == 'number' then name = ('%.17g'):format(name) end
-    if type(name) ~= 'string' or note and slots:byte(129) ~= 33 then return end
-    if name:sub(1, shared) == prefix and not name:find('{', shared + 1, true) then return end
-    database, rules = database or slots:sub(131), rules or __codis_rules()
-
-    local function here(tag)
-      if tag ~= hashed then
-        local crc, xor, shift = -1, bit.bxor, bit.rshift
-        local nibbles = {
-          0x00000000, 0x1db71064, 0x3b6e20c8, 0x26d930ac, 0x76dc4190, 0x6b6b51f4, 0x4db26158,
-          0x5005713c, 0xedb88320, 0xf00f9344, 0xd6d6a3e8, 0xcb61b38c, 0x9b64c2b0, 0x86d3d2d4,
-          0xa00ae278, 0xbdbdf21c
-        }
-        for i = 1, #tag do
-          crc = xor(crc, tag:byte(i))
-          crc = xor(shift(crc, 4), nibbles[crc % 16 + 1])
-          crc = xor(shift(crc, 4), nibbles[crc % 16 + 1])
-        end
-        local slot = 1023 - crc % 1024
-        hashed, found = tag, shift(slots:byte(shift(slot, 3) + 1), slot % 8) % 2 == 1
+  local function here(tag)
+    if tag ~= state.hashed then
+      local crc, xor, shift = -1, bit.bxor, bit.rshift
+      local nibbles = {
+        0x00000000, 0x1db71064, 0x3b6e20c8, 0x26d930ac, 0x76dc4190, 0x6b6b51f4, 0x4db26158,
+        0x5005713c, 0xedb88320, 0xf00f9344, 0xd6d6a3e8, 0xcb61b38c, 0x9b64c2b0, 0x86d3d2d4,
+        0xa00ae278, 0xbdbdf21c
+      }
+      for i = 1, #tag do
+        crc = xor(crc, tag:byte(i))
+        crc = xor(shift(crc, 4), nibbles[crc % 16 + 1])
+        crc = xor(shift(crc, 4), nibbles[crc % 16 + 1])
       end
-      return found
+      local slot = 1023 - crc % 1024
+      state.hashed = tag
+      state.found = shift(state.slots:byte(shift(slot, 3) + 1), slot % 8) % 2 == 1
     end
-
-    -- A key is where its hash tag or the first rule says. A channel is heard in its own slot, and
-    -- in those of all rules that match its name.
-    local tag, start = name:match('^[^{]*{([^}]*)}'), name:byte()
-    for i = 1, (channel or not tag) and #rules or 0, 4 do
-      if (rules[i] or start) == start and (channel or (rules[i + 1] or database) == database) then
-        local placed, count = name:gsub(rules[i + 2], rules[i + 3], 1)
-        if count == 1 and not channel then
-          tag = placed
-          break
-        elseif count == 1 and here(placed) then
-          return
-        end
-      end
-    end
-    if glob and (not tag or tag:find('\255', 1, true)) then
-      if slots:sub(1, 128) == ('\255'):rep(128) then return end
-    elseif here(tag or name) then
-      if not channel then known[name] = true end
-      return
-    end
-
-    -- stray.rs reads this text.
-    local function quoted(text)
-      return '"' .. text:sub(1, 256):gsub('[^ !#-Z%[%]^-~]', function(byte)
-        return ('\\x%02x'):format(byte:byte())
-      end) .. '"'
-    end
-    local text = 'Script attempted to access a non local key in a cluster node: '
-      .. (channel and 'channel ' or lists and 'part of ' or 'key ') .. quoted(glob or name)
-      .. ' in database ' .. database
-      .. ' is on another server than ' .. (first and quoted(first) or 'the script')
-    -- The script may catch the error, and the operator must still hear of it.
-    note = note or text
-    if slots:byte(129) == 33 and not lists then return text end
+    return state.found
   end
 
-  __codis_end = function(result)
-    if note then return { { ok = '__codis_stray__ ' .. note }, result } end
-    return result
+  -- A key is where the rule for its whole database says, or else its hash tag, or else the first
+  -- other rule. A channel is heard in its own slot, and in those of all rules that match its name.
+  local tag, start, is_channel = name:match('^[^{]*{([^}]*)}'), name:byte(), kind == 'channel'
+  local rules, by_pattern = state.rules or __codis_rules, false
+  state.rules = rules
+  for i = 1, #rules, 4 do
+    local is_whole = rules[i] == true
+    if tag and not is_whole and not is_channel then break end
+    if (is_whole or (rules[i] or start) == start)
+      and (is_channel or (rules[i + 1] or database) == database) then
+      local placed, count = name:gsub(rules[i + 2], rules[i + 3], 1)
+      if count == 1 and not is_channel then
+        tag, by_pattern = placed, not is_whole
+        break
+      elseif count == 1 and here(placed) then
+        return
+      end
+    end
+  end
+
+  local what = is_channel and 'channel ' or kind == 'all' and 'any key ' or 'key '
+  local is_glob = kind == 'sort' or kind == 'list'
+  if kind == 'all' or is_glob and (not tag or tag:find('\255', 1, true)) then
+    if state.slots == ('\255'):rep(128) then return end
+  elseif here(tag or name) then
+    if not kind then state.known[name] = true end
+    if kind ~= 'list' or not by_pattern then return end
+    -- The rule does not apply to keys with a hash tag, which the pattern may match too.
+    what = 'part of '
+  end
+
+  -- stray.rs reads this text.
+  local function quoted(text)
+    return '"' .. text:sub(1, 256):gsub('[^ !#-Z%[%]^-~]', function(byte)
+      return ('\\x%02x'):format(byte:byte())
+    end) .. '"'
+  end
+  local first = __codis_keys[1]
+  local text = 'Script attempted to access a non local key in a cluster node: '
+    .. what .. quoted(is_glob and other or name) .. ' in database ' .. database
+    .. ' is on another server than ' .. (first and quoted(first) or 'the script')
+  -- The code may catch the error, and the operator must still hear of it.
+  if what == 'part of ' then
+    state.remark = state.remark or text
+  else
+    state.note = state.note or text
+    if state.refuses then return text end
   end
 end
 
+--- find
+local __codis_find = ('').find
+
 --- key
-local function __codis_key(name, ...)
-  if not __codis_known[name] then
+local function __codis_key(name)
+  if name and not __codis_find(name, __codis_context) then
     local text = __codis_refusal(name)
     if text then error(text, 2) end
   end
+  return name
+end
+
+--- open
+local function __codis_open(name, ...)
+  local text = name and not __codis_find(name, __codis_context) and __codis_refusal(name)
+  if text then error(text, 2) end
   return name, ...
 end
 
 --- channel
 local function __codis_channel(name, ...)
-  local text = __codis_refusal(name, true)
+  local text = name and not __codis_find(name, __codis_context) and __codis_refusal(name, 'channel')
   if text then error(text, 2) end
   return name, ...
 end
@@ -108,21 +140,33 @@ end
 local function __codis_glob(glob, star)
   local wild = star or glob:find('[*?[\\]')
   if not wild then return __codis_refusal(glob) end
-  return __codis_refusal(glob:sub(1, wild - 1) .. '\255', nil, nil, glob, not star)
+  return __codis_refusal(glob:sub(1, wild - 1) .. '\255', star and 'sort' or 'list', glob)
 end
 
 -- The error for a whole request. The server says which arguments are keys.
 local function __codis_command(command, name, ...)
-  if type(command) ~= 'string' then return end
+  if type(command) ~= 'string' or __codis_context == '' then return end
   command = command:lower()
-  if command == 'dbsize' or command == 'randomkey' or command == 'flushdb'
-    or command == 'flushall' or command == 'swapdb' then
+  if command == 'flushall' or command == 'swapdb' then return __codis_refusal('*', 'all') end
+  if command == 'select' then return __codis_refusal(name, 'select') end
+  local words = { ... }
+  if command == 'move' and words[1] then
+    return __codis_refusal(name) or __codis_refusal(name, 'in', words[1])
+  end
+  for i = 2, command == 'copy' and #words - 1 or 0 do
+    if tostring(words[i]):lower() == 'db' then
+      return __codis_refusal(name) or __codis_refusal(words[1], 'in', words[i + 1])
+    end
+  end
+  -- The pattern matches all keys, so the whole database is here.
+  if __codis_context:byte(2) == 0 then return end
+  if command == 'dbsize' or command == 'randomkey' or command == 'flushdb' then
     return __codis_glob('*')
   end
   if name == nil then return end
   if command == 'keys' then return __codis_glob(tostring(name)) end
   if command == 'scan' or command == 'sort' or command == 'sort_ro' then
-    local words, matched = { ... }, '*'
+    local matched = '*'
     for i = 1, #words - 1 do
       local option, glob = tostring(words[i]):lower(), tostring(words[i + 1])
       if option == 'match' then matched = glob end
@@ -132,10 +176,14 @@ local function __codis_command(command, name, ...)
     end
     if command == 'scan' then return __codis_glob(matched) end
   end
-  if command == 'publish' or command == 'spublish' then return __codis_refusal(name, true) end
-  if command == 'select' then return __codis_refusal(nil, nil, name) end
+  -- These find their keys by an index or by labels.
+  if command:find('^ft%.') and not command:find('^ft%.sug') or command:find('^ts%.m[gr]')
+    or command == 'ts.queryindex' then
+    return __codis_glob('*')
+  end
+  if command == 'publish' or command == 'spublish' then return __codis_refusal(name, 'channel') end
   for _, key in ipairs(redis.pcall('command', 'getkeys', command, name, ...)) do
-    local text = not __codis_known[key] and __codis_refusal(key)
+    local text = not __codis_find(key, __codis_context) and __codis_refusal(key)
     if text then return text end
   end
 end
@@ -162,4 +210,37 @@ local function __codis_table(api)
   local checked = { call = __codis_function(api.call), pcall = __codis_function(api.pcall, true) }
   for name, value in pairs(api) do checked[name] = checked[name] or value end
   return checked
+end
+
+--- end
+-- What follows the client's code, whose result is in `result`.
+local note = __codis_state and (__codis_state.note or __codis_state.remark)
+if note then return { { ok = '__codis_stray__ ' .. note }, result } end
+return result
+
+--- register
+-- Registers each function twice: without checks, and as a twin that takes a context. A library
+-- has no global but `redis` while it is loaded.
+local function __codis_register(register)
+  return function(...)
+    local about, callback = ...
+    if callback then about = { function_name = about, callback = callback } end
+    local name
+    if about then name, callback = about.function_name, about.callback end
+    if not name or not callback then return register(...) end
+    about.callback = function(keys, args)
+      __codis_context, __codis_state = '', nil
+      return callback(keys, args)
+    end
+    register(about)
+    about.function_name = '__codis_' .. name
+    about.callback = function(keys, args)
+      __codis_context, __codis_state, __codis_keys = table.remove(args) or '', nil, {}
+      for i = 1, #keys do __codis_keys[i] = keys[i] end
+      local result = callback(keys, args)
+      __codis_end
+    end
+    register(about)
+    about.function_name, about.callback = name, callback
+  end
 end

@@ -6,11 +6,19 @@
 use std::ops::Range;
 
 /// What an expression is, as far as that matters for keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Value<'a> {
     Unknown,
     /// A number or a string without escapes.
     Literal(&'a [u8]),
+    /// Another number.
+    Number,
+    /// An element of ARGV, with its index from 0 if that is known.
+    Argument(Option<usize>),
+    /// The result of `..`, by its index in [`Facts::joins`].
+    Joined(usize),
+    /// The result of the call with this index.
+    Result(usize),
     /// An element of KEYS. If the expression has several values, all of them are.
     Key,
     /// `ipairs(KEYS)` or `pairs(KEYS)`.
@@ -78,6 +86,14 @@ pub(super) struct Facts<'a> {
     pub(super) calls: Vec<Call<'a>>,
     /// How many uses of KEYS may put something into it.
     pub(super) key_changes: usize,
+    /// The same for ARGV.
+    pub(super) argument_changes: usize,
+    /// The two sides of each `..`.
+    pub(super) joins: Vec<(Value<'a>, Value<'a>)>,
+    /// The mentions of `redis.register_function`.
+    pub(super) registrars: Vec<Range<usize>>,
+    /// How many uses of globals can run other code, or reach `redis` under another name.
+    detours: usize,
     /// The script uses `...` outside of functions.
     pub(super) takes_dots: bool,
 }
@@ -88,10 +104,21 @@ pub(super) fn value_at<'a>(list: &[Expression<'a>], place: usize) -> Option<Valu
     list.get(place).or_else(open).map(|expression| expression.value)
 }
 
+/// The index from 0 that a literal index of a Lua array stands for.
+fn place(index: Value<'_>) -> Option<usize> {
+    let Value::Literal(digits) = index else { return None };
+    std::str::from_utf8(digits).ok()?.parse::<usize>().ok()?.checked_sub(1)
+}
+
 impl<'a> Facts<'a> {
     pub(super) fn variable(&mut self, sources: Vec<Value<'a>>) -> usize {
         self.variables.push(Variable { sources, ..Variable::default() });
         self.variables.len() - 1
+    }
+
+    /// Whether the script may call the server in ways that its text does not show.
+    pub(super) fn hides_code(&self) -> bool {
+        self.detours > 0
     }
 
     /// The value of a global name.
@@ -102,6 +129,8 @@ impl<'a> Facts<'a> {
                 return Value::Api(self.tables.len() - 1);
             }
             b"KEYS" => self.key_changes += 1,
+            b"ARGV" => self.argument_changes += 1,
+            b"_G" | b"load" | b"loadstring" | b"getfenv" | b"setfenv" => self.detours += 1,
             _ => {}
         }
         Value::Global(name)
@@ -112,6 +141,7 @@ impl<'a> Facts<'a> {
         if let Value::Variable(index) = value {
             self.variables[index].reads += 1;
         }
+        self.argument_changes -= usize::from(value == Value::Global(b"ARGV"));
         let is_keys = value == Value::Global(b"KEYS");
         self.key_changes -= usize::from(is_keys);
         is_keys
@@ -127,11 +157,16 @@ impl<'a> Facts<'a> {
         match (table, index) {
             _ if self.reads_keys(table) => Value::Key,
             (Value::Variable(index), _) => Value::Element(index),
-            (Value::Global(b"_G"), Value::Literal(name)) => self.global(name, span),
+            (Value::Global(b"ARGV"), index) => Value::Argument(place(index)),
+            (Value::Global(b"_G"), Value::Literal(name)) => {
+                self.detours -= 1;
+                self.global(name, span)
+            }
             (Value::Global(b"table"), Value::Literal(name)) => Value::OfTable(name),
             (Value::Api(mention), Value::Literal(name)) => {
                 self.tables[mention] = None;
                 if !matches!(name, b"call" | b"pcall") {
+                    self.registrars.extend((name == b"register_function").then_some(span));
                     return Value::Unknown;
                 }
                 self.callers.push(Caller { span, is_protected: name == b"pcall", escapes: true });
@@ -149,6 +184,7 @@ impl<'a> Facts<'a> {
                 self.variables[index].uses -= 1;
             }
             Value::Key => self.key_changes += 1,
+            Value::Argument(_) => self.argument_changes += 1,
             Value::Element(index) => self.variables[index].reads -= 1,
             // Nothing can be written around a target.
             Value::Api(mention) => self.tables[mention] = None,
@@ -170,8 +206,12 @@ impl<'a> Facts<'a> {
                 (Value::Unknown, Some(Call { callee, arguments, is_indirect: true }))
             }
             (Value::Caller(_) | Value::Variable(_), _) => {
-                (Value::Unknown, Some(Call { callee, arguments, is_indirect: false }))
+                let result = Value::Result(self.calls.len());
+                (result, Some(Call { callee, arguments, is_indirect: false }))
             }
+            (Value::Global(b"tonumber"), _) => (Value::Number, None),
+            // It shifts the other arguments.
+            (Value::OfTable(b"remove"), Value::Global(b"ARGV")) => (Value::Unknown, None),
             (Value::Global(b"unpack") | Value::OfTable(b"remove"), _) if self.reads_keys(first) => {
                 (Value::Key, None)
             }

@@ -1,130 +1,68 @@
-//! Makes a client's Lua script notice keys and channels of other servers (`script_keys`).
+//! Makes a client's Lua code notice keys and channels of other servers (`script_keys`).
 //!
-//! A script that provably uses only its KEYS is left alone, and costs nothing more. In any other,
-//! each doubtful argument is passed through a check: `redis.call('get', name)` becomes
+//! A script that provably uses only its KEYS is left alone, and costs nothing more. So is a call
+//! whose arguments show that all computed keys are in its slot. In any other, each doubtful
+//! argument is passed through a check: `redis.call('get', name)` becomes
 //! `redis.call('get', __codis_key(name))`. So the script still calls the server itself, and errors
-//! have its line numbers. The checks (`checks.lua`) are put in front of its first line. They get
-//! the slots of their server as a last argument, which they remove from ARGV.
+//! have its line numbers. The checks (`checks.lua`) are put in front of its first line. They get a
+//! [`context`] as a last argument, which they remove.
 //!
-//! This finds mistakes. It is no barrier against a script that hides its calls, as with
-//! `loadstring`.
+//! This finds mistakes. It is no barrier against a script that hides its calls.
 //!
 //! - [`tokens`] and [`parse`] read a script, and collect its [`facts`].
-//! - [`plan`] decides from them which expressions are checked.
+//! - [`plan`] decides from them which expressions are checked, and [`origins`] which calls need it.
+//! - [`text`] writes scripts with checks, and [`library`] does that for functions.
 //! - [`stray`] reads what the checks have found.
 
+pub(crate) mod context;
 mod facts;
+pub(crate) mod library;
+mod origins;
 mod parse;
 mod plan;
 pub(crate) mod stray;
 #[cfg(test)]
 mod tests;
+mod text;
 mod tokens;
 
-use crate::slots::{SLOT_COUNT, SlotSet};
-use codis_state::placement::Placement;
-use plan::Check;
-use std::cmp::Reverse;
-use std::sync::LazyLock;
+use codis_proto::link::v1::ScriptDoubt;
+pub(crate) use text::{Marked, original_of_chunk};
 
-/// The parts of `checks.lua` by name, each as one line.
-static PARTS: LazyLock<Vec<(&str, Vec<u8>)>> = LazyLock::new(|| {
-    let parts = include_str!("checks.lua").split("\n--- ").skip(1);
-    let parts = parts.filter_map(|part| part.split_once('\n'));
-    parts.map(|(name, code)| (name, tokens::one_line(code.as_bytes()))).collect()
-});
-
-/// A script with checks. `None` if it needs none, or is not valid Lua: the server then says why.
-pub(crate) fn with_checks(script: &[u8], placement: &Placement) -> Option<Vec<u8>> {
-    let start = match script {
-        [b'#', b'!', b'l', b'u', b'a', ..] => memchr::memchr(b'\n', script)? + 1,
-        _ => 0,
-    };
-    let (shebang, code) = script.split_at(start);
-    let facts = parse::facts_of(code)?;
-    let takes_dots = facts.takes_dots;
-    let checks = plan::checks(facts);
-    if checks.is_empty() {
-        return None;
-    }
-    let mut out = shebang.to_vec();
-    out.extend_from_slice(b"local function __codis_rules() return ");
-    out.extend_from_slice(placement.in_lua().as_bytes());
-    out.extend_from_slice(b" end ");
-    let is_needed = |name: &str| checks.iter().any(|(_, check)| check.parts().contains(&name));
-    for (_, part) in PARTS.iter().filter(|(name, _)| *name == "refusal" || is_needed(name)) {
-        out.extend_from_slice(part);
-        out.push(b' ');
-    }
-    let dots = if takes_dots { "..." } else { "" };
-    out.extend_from_slice(format!("return __codis_end((function({dots}) ").as_bytes());
-    // At one place, inner checks end before outer ones, and all of them before another begins.
-    let mut inserts = Vec::with_capacity(2 * checks.len());
-    for (span, check) in &checks {
-        let (before, after) = check.texts();
-        inserts.push((span.start, true, Reverse(span.end), before));
-        inserts.push((span.end, false, Reverse(span.start), after));
-    }
-    inserts.sort_unstable();
-    let mut copied = 0;
-    for (place, _, _, text) in inserts {
-        out.extend_from_slice(&code[copied..place]);
-        out.extend_from_slice(text.as_bytes());
-        copied = place;
-    }
-    out.extend_from_slice(&code[copied..]);
-    out.extend_from_slice(b"\nend)(");
-    out.extend_from_slice(dots.as_bytes());
-    out.extend_from_slice(b"))");
-    Some(out)
+/// What is known about a client's script.
+#[derive(Debug, Default)]
+pub(crate) struct Analysis {
+    /// `None` if it needs no checks, or is not valid Lua: the server then says why.
+    pub(crate) marked: Option<Marked>,
+    /// Why it may use keys that no check sees.
+    pub(crate) doubt: ScriptDoubt,
 }
 
-/// The last argument of a script with checks: a bit for each slot that its server has, whether
-/// other keys are refused, the [`Placement::shared_prefix`] of its first key, and the database.
-pub(crate) fn last_argument(
-    slots: &SlotBits,
-    refuses: bool,
-    shared_prefix: Option<usize>,
-    database: u16,
-) -> Vec<u8> {
-    let mode = if refuses { b'!' } else { b'?' };
-    let shared = shared_prefix.and_then(|length| u8::try_from(length).ok()).unwrap_or(u8::MAX);
-    [&slots.0[..], &[mode, shared], database.to_string().as_bytes()].concat()
-}
-
-/// Slots, as the checks read them.
-#[derive(Debug)]
-pub(crate) struct SlotBits([u8; SLOT_COUNT / 8]);
-
-impl SlotBits {
-    pub(crate) fn of(slots: &SlotSet) -> Self {
-        let mut bits = [0; SLOT_COUNT / 8];
-        slots.iter().for_each(|slot| bits[usize::from(slot / 8)] |= 1 << (slot % 8));
-        Self(bits)
-    }
-}
-
-impl Check {
-    /// What is written before and after the expression.
-    fn texts(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Key => ("__codis_key(", ")"),
-            Self::Channel => ("__codis_channel(", ")"),
-            Self::Request => ("__codis_request(", ")"),
-            Self::Function { is_protected: false } => ("__codis_function(", ")"),
-            Self::Function { is_protected: true } => ("__codis_function(", ",true)"),
-            Self::Table => ("__codis_table(", ")"),
+impl Analysis {
+    pub(crate) fn of(script: &[u8]) -> Self {
+        let Some((shebang, code)) = split_shebang(script) else { return Self::default() };
+        if !is_lua(shebang) {
+            return Self::unchecked(ScriptDoubt::NotLua);
         }
+        let Some(facts) = parse::facts_of(code) else { return Self::default() };
+        let doubt = if facts.hides_code() { ScriptDoubt::HiddenCode } else { ScriptDoubt::None };
+        let plan = plan::of(facts);
+        Self { marked: (!plan.checks.is_empty()).then(|| Marked::new(shebang, code, plan)), doubt }
     }
 
-    /// The parts of `checks.lua` that it needs.
-    fn parts(self) -> &'static [&'static str] {
-        match self {
-            Self::Key => &["key"],
-            Self::Channel => &["channel"],
-            Self::Request => &["command", "request"],
-            Self::Function { .. } => &["command", "function"],
-            Self::Table => &["command", "function", "table"],
-        }
+    pub(crate) fn unchecked(doubt: ScriptDoubt) -> Self {
+        Self { marked: None, doubt }
     }
+}
+
+/// The first line if it begins with `#!`, and the code. `None` if that line does not end.
+fn split_shebang(script: &[u8]) -> Option<(&[u8], &[u8])> {
+    let start = if script.starts_with(b"#!") { memchr::memchr(b'\n', script)? + 1 } else { 0 };
+    Some(script.split_at(start))
+}
+
+/// Whether a first line names no other engine. Servers may accept any letter case.
+fn is_lua(shebang: &[u8]) -> bool {
+    let engine = shebang.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+    engine.is_empty() || engine.eq_ignore_ascii_case(b"#!lua")
 }

@@ -124,8 +124,12 @@ impl<'a> Parser<'a> {
     fn statements(&mut self) -> Option<()> {
         self.descend()?;
         while !self.is_at_block_end() {
+            let is_last = matches!(self.text(), b"return" | b"break");
             self.statement()?;
             self.accept(";")?;
+            if is_last && !self.is_at_block_end() {
+                return None;
+            }
         }
         self.depth -= 1;
         Some(())
@@ -180,10 +184,14 @@ impl<'a> Parser<'a> {
 
     fn for_loop(&mut self) -> Option<()> {
         let names = self.list(Self::name)?;
-        matches!(self.advance()?, b"=" | b"in").then_some(())?;
+        let is_numeric = self.accept("=")?;
+        if !is_numeric {
+            self.expect("in")?;
+        }
         let over = self.list(Self::expression)?[0].value;
         for (place, name) in names.into_iter().enumerate() {
             let value = match (place, over) {
+                _ if is_numeric => Value::Number,
                 (1, Value::EachKey) => Value::Key,
                 (1, Value::EachElement(table)) => Value::Element(table),
                 _ => Value::Unknown,
@@ -274,10 +282,10 @@ impl<'a> Parser<'a> {
         self.descend()?;
         let start = self.token.span.start;
         let mut left = if matches!(self.text(), b"not" | b"-" | b"#") {
-            self.advance()?;
+            let value = if self.advance()? == b"not" { Value::Unknown } else { Value::Number };
             let operand = self.operation(UNARY)?;
             self.facts.reads_keys(operand.value);
-            self.since(start, Value::Unknown, false)
+            self.since(start, value, false)
         } else {
             self.operand()?
         };
@@ -288,6 +296,11 @@ impl<'a> Parser<'a> {
             let value = match operator {
                 b"and" => self.passed_on(vec![right]),
                 b"or" => self.passed_on(vec![left.value, right]),
+                b".." => {
+                    self.facts.joins.push((left.value, right));
+                    Value::Joined(self.facts.joins.len() - 1)
+                }
+                b"+" | b"-" | b"*" | b"/" | b"%" | b"^" => Value::Number,
                 _ => Value::Unknown,
             };
             left = self.since(start, value, false);

@@ -1,6 +1,7 @@
 //! Decides which expressions of a script are checked when it runs.
 
 use super::facts::{Call, Expression, Facts, Value, value_at};
+use super::origins::{Knowledge, Origins};
 use crate::command::{self, Begin, CommandId, Find, Flags, KeySpec, LookupError, ids};
 use crate::resp::request::{Limits, Parsed, Progress, parse};
 use crate::resp::{Request, encode};
@@ -10,6 +11,8 @@ use std::ops::Range;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Check {
     Key,
+    /// A key that further values may follow.
+    OpenKey,
     Channel,
     /// All arguments of a call, because it is not known which of them are keys.
     Request,
@@ -19,14 +22,31 @@ pub(super) enum Check {
     },
     /// `redis` or `server`, which is replaced by a table with such functions.
     Table,
+    /// `redis.register_function`, which is replaced by one that registers a twin too.
+    Registrar,
 }
 
 pub(super) type Checks = Vec<(Range<usize>, Check)>;
 
 const KEYS: Value<'_> = Value::Global(b"KEYS");
 
-/// The checks of a script.
-pub(super) fn checks(mut facts: Facts<'_>) -> Checks {
+/// The commands that scripts commonly get ids from.
+const COUNTERS: [CommandId; 5] = [ids::INCR, ids::INCRBY, ids::DECR, ids::DECRBY, ids::HINCRBY];
+
+/// The checks of a script, and what else its text needs.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) checks: Checks,
+    pub(super) registrars: Vec<Range<usize>>,
+    pub(super) takes_dots: bool,
+    pub(super) changes_keys: bool,
+    /// All that is doubtful are names of keys and channels.
+    pub(super) names_only: bool,
+    /// Where those names come from, if that is known.
+    pub(super) origins: Option<Origins>,
+}
+
+pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
     pass_arguments(&mut facts);
     // Whether each variable is another name for a caller, and then whether that is protected.
     let mut aliases = vec![None; facts.variables.len()];
@@ -43,7 +63,8 @@ pub(super) fn checks(mut facts: Facts<'_>) -> Checks {
     let calls = || facts.calls.iter().filter_map(|call| Some((call, caller_of(call)?)));
     // In another database, placement rules may put the same names elsewhere.
     let selects = calls().any(|(call, _)| command_of(&call.arguments) == Some(ids::SELECT));
-    let trusts_keys = !selects && !changes_keys(&facts);
+    let changes_keys = changes_keys(&facts);
+    let trusts_keys = !selects && !changes_keys;
     let is_other_table = reached(&facts, |source| source != KEYS);
     let is_key = |value: Value<'_>| match value {
         Value::Element(table) => !is_other_table[table],
@@ -54,9 +75,14 @@ pub(super) fn checks(mut facts: Facts<'_>) -> Checks {
         Value::Variable(index) => trusts_keys && !is_other_name[index],
         value => trusts_keys && is_key(value),
     };
-    let mut checks = Checks::new();
+    let (mut checks, mut names, mut names_only) = (Checks::new(), Vec::new(), true);
     for (call, mention) in calls() {
         let of_arguments = of_arguments(&call.arguments, is_declared);
+        names_only &= of_arguments.iter().all(|(_, check)| *check != Check::Request);
+        let mut arguments = call.arguments.iter();
+        for (span, _) in &of_arguments {
+            names.extend(arguments.find(|it| it.span == *span).map(|it| it.value));
+        }
         let is_protected = facts.callers[mention].is_protected;
         // A single literal may have no parentheses around it.
         let is_bare = matches!(&call.arguments[..], [only] if !only.is_open);
@@ -66,12 +92,23 @@ pub(super) fn checks(mut facts: Facts<'_>) -> Checks {
             checks.extend(of_arguments);
         }
     }
+    let is_counter = |index: usize| {
+        let call = &facts.calls[index];
+        caller_of(call).and(command_of(&call.arguments)).is_some_and(|id| COUNTERS.contains(&id))
+    };
+    let is_key = |value: Value<'a>| trusts_keys && is_key(value);
+    let origins =
+        Origins::of(&facts, names, &Knowledge { is_key: &is_key, is_counter: &is_counter });
+    let of_calls = checks.len();
     aliases.iter().flatten().for_each(|mention| facts.callers[*mention].escapes = false);
     for caller in facts.callers.into_iter().filter(|caller| caller.escapes) {
         checks.push((caller.span, Check::Function { is_protected: caller.is_protected }));
     }
     checks.extend(facts.tables.into_iter().flatten().map(|span| (span, Check::Table)));
-    checks
+    names_only &= checks.len() == of_calls;
+    let Facts { registrars, takes_dots, .. } = facts;
+    let origins = origins.filter(|_| names_only);
+    Plan { checks, registrars, takes_dots, changes_keys, names_only, origins }
 }
 
 /// Assigns arguments to parameters. Those of a function whose calls are not all known may be
@@ -159,6 +196,7 @@ fn of_arguments(
     let id = command_of(arguments);
     let (places, check) = match id {
         Some(id) if id == ids::SELECT || reaches_further(id, arguments) => return whole(),
+        None if is_search(first) => return whole(),
         None if arguments.len() == 1 => return if first.is_open { whole() } else { Checks::new() },
         Some(ids::PUBLISH | ids::SPUBLISH) => (Some(vec![1]), Check::Channel),
         Some(id) if last.is_open => (fixed_keys(id, arguments.len()), Check::Key),
@@ -166,14 +204,26 @@ fn of_arguments(
         None => (None, Check::Key),
     };
     match places {
-        Some(places) => {
+        Some(mut places) => {
+            places.sort_unstable();
+            places.dedup();
             let named = places.into_iter().filter_map(|place| arguments.get(place));
             let doubtful = named.filter(|argument| !is_declared(argument));
-            doubtful.map(|argument| (argument.span.clone(), check)).collect()
+            let of = |argument: &Expression<'_>| match check {
+                Check::Key if argument.is_open => Check::OpenKey,
+                check => check,
+            };
+            doubtful.map(|argument| (argument.span.clone(), of(argument))).collect()
         }
         None if arguments[1..].iter().all(is_declared) => Checks::new(),
         None => whole(),
     }
+}
+
+/// Whether this may name a command that finds keys by an index or by labels.
+fn is_search(command: &Expression<'_>) -> bool {
+    let Value::Literal([first, second, b'.', ..]) = command.value else { return false };
+    matches!(&[first.to_ascii_lowercase(), second.to_ascii_lowercase()], b"ft" | b"ts")
 }
 
 /// Whether a call may use keys that are not at places which its literals decide.
@@ -185,7 +235,9 @@ fn reaches_further(id: CommandId, arguments: &[Expression<'_>]) -> bool {
     let has_such_options = |from: usize| arguments.iter().skip(from).any(may_name_keys);
     match id {
         ids::KEYS | ids::SCAN | ids::DBSIZE | ids::RANDOMKEY => true,
-        ids::FLUSHDB | ids::FLUSHALL | ids::SWAPDB => true,
+        ids::FLUSHDB | ids::FLUSHALL | ids::SWAPDB | ids::MOVE => true,
+        // DB.
+        ids::COPY => arguments.len() > 4 || arguments.last().is_some_and(|last| last.is_open),
         // BY, GET and STORE.
         ids::SORT | ids::SORT_RO => has_such_options(2),
         ids::GEORADIUS => has_such_options(6),

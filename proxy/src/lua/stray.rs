@@ -19,18 +19,33 @@ pub(crate) struct Stray {
     /// The script's first key, which is empty if it has none.
     pub(crate) first: Vec<u8>,
     pub(crate) name: Vec<u8>,
-    /// The script has listed or removed only its server's part of the keys that match `name`. That
-    /// is never refused.
-    pub(crate) is_partial: bool,
+    pub(crate) reach: Reach,
+}
+
+/// What the name of a [`Stray`] stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// A key, a channel or a pattern of one database.
+    Name,
+    /// A pattern whose keys are on the script's server, unless they have hash tags. That is never
+    /// refused.
+    Tagged,
+    /// The keys of all databases.
+    Everything,
 }
 
 impl Stray {
     /// Finds the text of the checks in an error or a status.
     pub(crate) fn in_line(line: &[u8]) -> Option<Self> {
         let rest = &line[find(line, START)? + START.len()..];
-        let kinds: [&[u8]; 3] = [b"key ", b"channel ", b"part of "];
-        let is_partial = rest.starts_with(kinds[2]);
-        let rest = kinds.iter().find_map(|kind| rest.strip_prefix(*kind))?;
+        let kinds: [(&[u8], Reach); 4] = [
+            (b"key ", Reach::Name),
+            (b"channel ", Reach::Name),
+            (b"part of ", Reach::Tagged),
+            (b"any key ", Reach::Everything),
+        ];
+        let (rest, reach) =
+            kinds.iter().find_map(|(word, reach)| Some((rest.strip_prefix(*word)?, *reach)))?;
         let (name, rest) = unquoted(rest)?;
         let rest = rest.strip_prefix(b" in database ")?;
         let (digits, rest) = rest.split_at(memchr::memchr(b' ', rest)?);
@@ -40,7 +55,7 @@ impl Stray {
             // The script has declared the pattern as its key. Advice needs two names.
             first.pop();
         }
-        Some(Self { database: crate::command::database(digits)?, first, name, is_partial })
+        Some(Self { database: crate::command::database(digits)?, first, name, reach })
     }
 }
 

@@ -87,6 +87,7 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
         is_v1: topology.moves.is_some(),
         rules: topology.rules.map_or_else(Rules::default, |rules| Rules {
             script_keys: rules.script_keys(),
+            checks_functions: rules.checks_functions,
             manual_failover: rules.manual_failover,
             maint_notifications: rules.maint_notifications,
         }),

@@ -197,7 +197,8 @@ impl User {
             return Err(Denied::Command(command.name));
         }
         // Such a command reads all data of a server.
-        if id.is_learned() && matches!(command.route, Route::FanOut(_)) && !self.has_all_keys() {
+        let is_keyless = matches!(command.route, Route::FanOut(_)) || id.is_of_database();
+        if id.is_learned() && is_keyless && !self.has_all_keys() {
             return Err(Denied::Key(b"*".to_vec()));
         }
         for (at, flags) in command::key_accesses(id, request) {

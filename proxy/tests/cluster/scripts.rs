@@ -2,18 +2,25 @@
 
 use crate::bed::{Bed, json, key_of};
 use codis_proxy::slots::slot;
-use codis_testbed::{Client, Value, eventually};
+use codis_testbed::{Client, Value, encode, eventually, http_get, sized};
 
 const STRAY: &str = "Script attempted to access a non local key in a cluster node";
 
 /// A key with this prefix, on group 1 or 2.
-fn key_on(gid: u16, prefix: &str) -> String {
+pub fn key_on(gid: u16, prefix: &str) -> String {
     let mut keys = (0..).map(|number| format!("{prefix}:{number}"));
     keys.find(|key| slot(key.as_bytes()) / 512 + 1 == gid).expect("there is one")
 }
 
-fn is_refused(reply: &Value) -> bool {
+pub fn is_refused(reply: &Value) -> bool {
     reply.error().is_some_and(|text| text.contains(STRAY))
+}
+
+/// The texts of the problems with this code in `status`.
+pub fn problems(bed: &Bed, code: &str) -> String {
+    let status = json(&bed.admin, "status");
+    let all = status["problems"].as_array().into_iter().flatten();
+    all.filter(|it| it["code"] == code).filter_map(|it| it["text"].as_str()).collect()
 }
 
 /// Changes `script_keys`, and waits until the proxy of this client has the new value.
@@ -83,29 +90,120 @@ fn sort_in_a_script_sees_all_keys_of_its_pattern_or_is_refused() {
 }
 
 #[test]
-fn a_script_that_lists_a_part_of_the_keys_runs_and_status_names_its_pattern() {
+fn a_script_lists_all_keys_of_its_pattern_or_is_refused() {
     let bed = Bed::start(1);
     let mut client = bed.proxies[0].client();
     let mut run = |call: &str, pattern: &str| {
-        let reply = client.call(&["EVAL", &format!("return redis.call({call})"), "1", pattern]);
-        assert_eq!(reply.error(), None, "{call}");
+        client.call(&["EVAL", &format!("return redis.call({call})"), "1", pattern]).error()
     };
-    let named = || {
-        let problems = json(&bed.admin, "status")["problems"].as_array().cloned();
-        let strays =
-            problems.into_iter().flatten().filter(|it| it["code"] == "ScriptUsesKeyElsewhere");
-        let mut keys: Vec<String> = strays.map(|it| it["arguments"]["key"].to_string()).collect();
-        keys.sort();
-        keys.join(" ")
-    };
-    run("'keys', KEYS[1]", "{together}*");
-    run("'keys', KEYS[1]", "shop:*");
-    run("'scan', 0, 'MATCH', KEYS[1]", "cart:*");
-    eventually("status names them", || named() == r#""cart:*" "shop:*""#);
+    assert_eq!(run("'keys', KEYS[1]", "{together}*"), None);
+    for (call, advice) in [
+        ("'keys', KEYS[1]", "add --keys 'shop:*' --tag 'shop'"),
+        ("'scan', 0, 'MATCH', KEYS[1]", "add --keys 'shop:*' --tag 'shop'"),
+        ("'dbsize'", "add --db 1 --whole"),
+        ("'flushdb'", "add --db 1 --whole"),
+        ("'flushall'", "send this request outside of it"),
+    ] {
+        let error = run(call, "shop:*").unwrap_or_default();
+        assert!(error.contains(STRAY) && error.ends_with(advice), "{call}: {error}");
+    }
     bed.admin.run("placement add --keys shop:* --tag shop");
-    eventually("the rule has ended its problem", || named() == r#""cart:*""#);
-    run("'dbsize'", "any");
-    eventually("the whole database counts", || named().contains(r#""*""#));
+    assert_eq!(run("'keys', KEYS[1]", "shop:*"), None);
+    let note = || problems(&bed, "ScriptListsUntagged");
+    eventually("status says which keys it can miss", || note().contains("\"shop:*\""));
+}
+
+#[test]
+fn status_and_metrics_show_hidden_refusals_until_their_advice_is_followed() {
+    let mut bed = Bed::start(1);
+    let mut client = bed.proxies[0].client();
+    client.run("CLIENT SETNAME worker");
+    let lease = |number: u32| format!("work:lease:{number:08x}-5e0c-4a6b-9d7f-0123456789ab");
+    let mut refused = 0;
+    for number in 0..100 {
+        let reply = client.call(&["EVAL", "return 1", "2", &lease(number), "work:total"]);
+        refused += u32::from(reply.error().is_some());
+    }
+    let cure = "placement add --keys 'work:*' --tag 'work'";
+    let expected = format!("{refused} EVAL requests of worker for work:* in database 0");
+    eventually("status counts them", || problems(&bed, "RequestsRefused").starts_with(&expected));
+    assert!(problems(&bed, "RequestsRefused").ends_with(cure));
+    let metrics = http_get(bed.group.members[0].address(), "/metrics").body;
+    let sample = format!("client=\"worker\",cure=\"codis-admin {cure}\"}} {refused}\n");
+    assert!(metrics.contains(&sample), "{metrics}");
+
+    bed.proxies[0].restart();
+    let mut client = bed.proxies[0].client();
+    let large = format!("return 1 --{}", "x".repeat(1 << 20));
+    for script in ["return loadstring('return 1')()", &large] {
+        assert_eq!(client.call(&["EVAL", script, "0"]).integer(), 1);
+    }
+    eventually("status names what is not checked", || {
+        let unchecked = problems(&bed, "ScriptUnchecked");
+        unchecked.contains("loadstring") && unchecked.contains("too large")
+    });
+    assert!(bed.admin.run("placement suggest --confirm").contains(cure));
+    assert_eq!(problems(&bed, "RequestsRefused"), "");
+}
+
+#[test]
+fn checks_cost_a_server_few_bytes_and_no_eval_fails_after_a_flush() {
+    let bed = Bed::start(1);
+    let (mut client, mut server) = (bed.proxies[0].client(), bed.servers[0][0].client());
+    let (own, near) = (key_on(1, "a"), key_on(1, "b"));
+    let figure = |name: &str| -> usize {
+        let info = bed.servers[0][0].client().run("INFO everything").text();
+        let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        value.and_then(|value| value.parse().ok()).expect("the server reports it")
+    };
+    let request = |end: usize| {
+        encode(&["EVAL", &format!("return redis.call('incr', ARGV[1]) --{end}"), "1", &own, &near])
+    };
+    let mut count = 0;
+    let mut run = |requests: &[Vec<u8>]| {
+        client.send(requests.concat());
+        for _ in requests {
+            count += 1;
+            assert_eq!(client.read(), Value::Integer(count));
+        }
+    };
+    let before = figure("number_of_cached_scripts");
+    run(&(1..=100).map(request).collect::<Vec<_>>());
+    // The leader has some scripts too.
+    assert!(figure("number_of_cached_scripts") < before + 10, "new texts share a loader");
+
+    run(&vec![request(0); 20]);
+    for (rounds, depth) in [(50, 1), (2, 50)] {
+        let before = figure("total_net_input_bytes");
+        (0..rounds).for_each(|_| run(&vec![request(0); depth]));
+        let each = (figure("total_net_input_bytes") - before) / (rounds * depth);
+        assert!(each < request(0).len() + 500, "{each} bytes in pipelines of {depth}");
+    }
+    for depth in [1, 50, 1] {
+        assert_eq!(server.run("SCRIPT FLUSH"), Value::ok());
+        run(&vec![request(0); depth]);
+    }
+}
+
+#[test]
+fn a_script_that_one_redis_would_have_is_found() {
+    let bed = Bed::start(1);
+    let mut client = bed.proxies[0].client();
+    let script = "return redis.call('incr', ARGV[1])";
+    let digest = bed.servers[0][1].client().call(&["SCRIPT", "LOAD", script]).text();
+    let call = format!("EVALSHA {digest} 1 k k");
+    let replies = client.pipeline(&["MULTI", &format!("SCRIPT LOAD \"{script}\""), &call, "EXEC"]);
+    assert_eq!(replies[3].items(), [Value::bulk(&digest), Value::Integer(1)]);
+
+    assert_eq!(client.run("SCRIPT FLUSH"), Value::ok());
+    client.call(&["EVAL", script, "1", "k", "k"]);
+    for round in 0..sized(5, 20) {
+        assert_eq!(client.run(&call), Value::Integer(round + 3));
+        let others: Vec<_> =
+            (0..1000).map(|it| format!("EVAL \"return {round}.{it}\" 0")).collect();
+        client.pipeline(&others.iter().map(String::as_str).collect::<Vec<_>>());
+    }
+    assert!(bed.clients().iter_mut().all(|client| client.run(&call).error().is_none()));
 }
 
 #[test]
@@ -122,9 +220,10 @@ fn a_refusal_that_a_script_catches_is_still_reported() {
 fn the_checks_find_the_slot_that_the_proxy_does_with_tags_and_rules() {
     let bed = Bed::start(1);
     bed.admin.run("placement add --keys a.b-<x>/* --tag t%<x>");
+    bed.admin.run("placement add --keys é<x>é* --tag <x>");
     let mut client = bed.proxies[0].client();
     let tags = ["N", "é\0N", "{N}x", "x{}N", "x{N", "}{N}{b}", "{1N}", "{1}{N}"];
-    let rules = ["bull:N:id", "bull:1:{N}", "bull:1N:id", "a.b-N/1", "aXb-N/1"];
+    let rules = ["bull:N:id", "bull:1:{N}", "bull:1N:id", "a.b-N/1", "aXb-N/1", "éNé"];
     let firsts = [key_of(0), "{1}a".into(), "bull:1:wait".into()];
     let cases = firsts.iter().flat_map(|own| tags.iter().chain(&rules).map(move |key| (own, key)));
     for (own, pattern) in cases {
@@ -133,6 +232,15 @@ fn the_checks_find_the_slot_that_the_proxy_does_with_tags_and_rules() {
             let used = client.call(&["EVAL", "return redis.call('ttl', ARGV[1])", "1", own, &key]);
             assert_eq!(is_refused(&used), declared.error().is_some(), "{key}: {used:?}");
         }
+    }
+    // Each release has its own way to turn a number into a name.
+    for number in (1..20).flat_map(|it| [format!("{it}.1"), format!("{it}e9"), format!("-{it}")]) {
+        let own = key_of(0);
+        let mut run = |command: &str| {
+            client.call(&["EVAL", &format!("return redis.call('{command}', {number})"), "1", &own])
+        };
+        let (name, used) = (run("echo").text(), run("ttl"));
+        assert_eq!(is_refused(&used), slot(name.as_bytes()) >= 512, "{name}");
     }
 }
 
@@ -151,10 +259,18 @@ fn a_script_with_checks_replies_as_it_does_without() {
         "\nreturn redis.call('hget', ARGV[1], 'f')",
         "\n\nerror('mine')",
         "return redis.pcall('hget', ARGV[1], 'f')",
+        "return redis.call('get', ARGV[9])",
+        "return 1 return 2",
     ] {
-        let script = format!("redis.call('set', ARGV[1], 'v')\n{end}");
-        let request = ["EVAL", &script, "1", &own, &near, "last"];
-        assert_eq!(client.call(&request), server.call(&request), "{end}");
+        for start in ["", "#!lua flags=allow-oom\n", "#!LUA\n"] {
+            let script = format!("{start}redis.call('set', ARGV[1], 'v')\n{end}");
+            let request = ["EVAL", &script, "1", &own, &near, "last"];
+            let expected = server.call(&request);
+            // The first calls run in a loader.
+            for call in 0..10 {
+                assert_eq!(client.call(&request), expected, "{script}: call {call}");
+            }
+        }
     }
 }
 

@@ -406,6 +406,36 @@ fn a_resp2_client_gets_invalidations_on_its_redirect_connection_redis_too() {
 }
 
 #[test]
+fn keys_stay_tracked_after_hello_and_a_first_redirect_and_nothing_else_is_sent_redis_too() {
+    let cluster = Cluster::start();
+    let (mut other, keys) = (cluster.client(), keys(&cluster));
+    for options in ["", " BCAST"] {
+        for steps in
+            [&["HELLO 3"][..], &["HELLO 3", "REDIRECT"], &["REDIRECT", "HELLO 3", "HELLO 2"]]
+        {
+            let mut target = Tracker::new(&cluster, "CLIENT TRACKING OFF");
+            let id = target.run("CLIENT ID").integer();
+            let mut reader = Tracker { client: cluster.client(), pushes: Vec::new() };
+            assert_eq!(reader.run(&format!("CLIENT TRACKING ON{options}")), Value::ok());
+            keys.iter().for_each(|key| drop(reader.run(&format!("GET {key}"))));
+            let redirect = format!("CLIENT TRACKING ON{options} REDIRECT {id}");
+            for step in steps {
+                let line = if *step == "REDIRECT" { &redirect } else { *step };
+                assert_eq!(reader.run(line).error(), None, "{line}");
+            }
+            let missing = reader.run("GET missing");
+            assert_eq!(missing == Value::NullBulk, steps.contains(&"HELLO 2"), "{missing:?}");
+            let hearer = if steps.contains(&"REDIRECT") { &mut target } else { &mut reader };
+            for key in &keys {
+                other.call(&["SET", key, "1"]);
+                hearer.hears(key);
+            }
+            hearer.receives_nothing();
+        }
+    }
+}
+
+#[test]
 fn another_prefix_for_the_same_redirect_connection_invalidates_nothing_redis_too() {
     let cluster = Cluster::with(|options| options.shards(2));
     let (mut reader, mut listener, mut other) =

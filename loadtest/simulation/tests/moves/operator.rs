@@ -87,6 +87,7 @@ impl World {
             database,
             keys,
             tag: self.plan.tags[other].clone(),
+            whole: false,
         });
         let rules = |all: &pb::Placement| match &all.change {
             Some(change) => change.rules.clone(),

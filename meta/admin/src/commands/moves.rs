@@ -31,7 +31,7 @@ fn parted(checked: &api::MovesChecked) -> Option<String> {
 }
 
 /// Fails if the keys do not fit into some targets.
-fn refuse_without_room(reasons: &[String]) -> Result<(), Failure> {
+fn refuse_impossible(reasons: &[String]) -> Result<(), Failure> {
     if reasons.is_empty() { Ok(()) } else { Err(Failure::Said(reasons.join("\n"))) }
 }
 
@@ -188,7 +188,7 @@ impl Session {
         consent: Consent,
     ) -> Result<(), Failure> {
         output::memory(checked.memory.as_ref()).inspect(|table| self.output.said(table));
-        refuse_without_room(&checked.no_room)?;
+        refuse_impossible(&checked.no_room)?;
         for note in checked.room.iter().chain(&checked.notes) {
             self.output.said(&format!("note: {note}"));
         }
@@ -232,7 +232,7 @@ impl Session {
             self.output
                 .answer("codis.admin.v1.RebalancePlan", &plan, || output::plan(&plan, by))?;
         }
-        refuse_without_room(&no_room)?;
+        refuse_impossible(&no_room)?;
         // The plan counts slots that are already moving for their targets.
         let mut awaited = BTreeMap::new();
         if follow.wait {

@@ -11,7 +11,8 @@ use codis_member::client::Api;
 use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
-use codis_state::placement::{programs, shown};
+use codis_state::placement::{programs, shown, whole_database};
+use codis_state::version::V5;
 use std::time::{Duration, Instant};
 
 /// How often to check whether rules are in effect.
@@ -36,15 +37,22 @@ pub(crate) enum PlacementCommand {
     List,
     /// Place keys together; existing keys are moved without interrupting clients
     #[command(after_help = "Examples:
-  codis-admin placement add --db 1 --tag jobs                              # all of database 1 in one slot
+  codis-admin placement add --db 1 --whole                                 # all of database 1 in one slot
   codis-admin placement add --keys 'bull:<queue>:*' --tag 'bull:<queue>'   # each queue in its own slot
   codis-admin placement add --program bullmq                               # the same, see `placement programs`")]
     Add {
         #[command(flatten)]
         keys: Keys,
         /// The hash tag for these keys; it can contain names of the pattern
-        #[arg(long, conflicts_with = "program", required_unless_present = "program")]
+        #[arg(long, conflicts_with = "program", required_unless_present_any = ["program", "whole"])]
         tag: Option<String>,
+        /// Make the database act as one Redis: keys with hash tags follow the rule too. This is the
+        /// default for a new rule with --db and without --keys
+        #[arg(long, requires = "db", conflicts_with_all = ["keys", "program"])]
+        whole: bool,
+        /// Leave the keys of the database that have hash tags in the slots of these
+        #[arg(long, requires = "db", conflicts_with = "whole")]
+        untagged: bool,
         /// The rules of a well-known program
         #[arg(long, value_name = "NAME", conflicts_with_all = ["db", "keys"])]
         program: Option<String>,
@@ -104,16 +112,19 @@ impl Session {
                 let text = || output::placement(&placement);
                 self.output.answer("codis.meta.v1.Placement", &placement, text)
             }
-            PlacementCommand::Add { keys, tag, program, consent, detach } => {
-                let add = match (program, tag) {
-                    (Some(program), _) => rules_of(&program)?,
-                    (None, tag) => vec![meta::PlacementRule {
-                        database: keys.db,
-                        keys: keys.keys.unwrap_or_default(),
-                        tag: tag.unwrap_or_default(),
-                    }],
+            PlacementCommand::Add { keys, tag, whole, untagged, program, consent, detach } => {
+                let (remove, add) = match (program, keys) {
+                    (Some(program), _) => (Vec::new(), rules_of(&program)?),
+                    (None, Keys { db: Some(database), keys: None }) if !untagged => {
+                        self.edit_of_database(database, tag, whole).await?
+                    }
+                    (None, Keys { db: database, keys }) => {
+                        let (keys, tag) = (keys.unwrap_or_default(), tag.unwrap_or_default());
+                        let rule = meta::PlacementRule { database, keys, tag, whole: false };
+                        (Vec::new(), vec![rule])
+                    }
                 };
-                self.edit(Vec::new(), add, consent, detach).await
+                self.edit(remove, add, consent, detach).await
             }
             PlacementCommand::Remove { keys, program, all, consent, detach } => {
                 let remove = match program {
@@ -144,6 +155,35 @@ impl Session {
                 Ok(())
             }
         }
+    }
+
+    /// The rules to remove and to add, so that a database is in one slot. A stored rule keeps its
+    /// meaning, unless the operator `insists` on the whole database.
+    async fn edit_of_database(
+        &mut self,
+        database: u32,
+        tag: Option<String>,
+        insists: bool,
+    ) -> Result<(Vec<meta::PlacementRule>, Vec<meta::PlacementRule>), Failure> {
+        let is_it =
+            |rule: &meta::PlacementRule| rule.database == Some(database) && rule.keys.is_empty();
+        let stored = self.last_rules().await?.into_iter().find(is_it);
+        let status =
+            self.client.call(api::GetStatusRequest { brief: true }, Api::get_status).await?;
+        let is_supported =
+            status.upgrade.is_some_and(|it| it.cluster_version >= V5 && it.proxies.is_empty());
+        if insists && !is_supported {
+            return Err(Failure::Said(
+                "a whole database cannot be placed yet: finish the upgrade of all members and \
+                 proxies first (`codis-admin status` lists them)"
+                    .to_owned(),
+            ));
+        }
+        let mut rule = whole_database(database);
+        rule.tag = tag.or(stored.as_ref().map(|stored| stored.tag.clone())).unwrap_or(rule.tag);
+        rule.whole = insists || stored.as_ref().map_or(is_supported, |stored| stored.whole);
+        let replaced = stored.filter(|stored| rule.whole && !stored.whole);
+        Ok((replaced.into_iter().collect(), vec![rule]))
     }
 
     /// Shows rules for recently refused requests, and adds them if the operator agrees.
@@ -197,7 +237,7 @@ impl Session {
         let wanted = meta::PlacementRule {
             database: keys.db,
             keys: keys.keys.unwrap_or_default(),
-            tag: String::new(),
+            ..Default::default()
         };
         let is_it = |rule: &meta::PlacementRule| {
             (rule.database, &rule.keys) == (wanted.database, &wanted.keys)

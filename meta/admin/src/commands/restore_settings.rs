@@ -55,11 +55,13 @@ impl Missing {
         };
         let remove = |rule| format!("codis-admin placement remove {}", keys(rule));
         let add = |rule: &PlacementRule| {
-            format!(
-                "codis-admin placement add {} {}",
-                keys(rule),
-                shell::option("--tag", &rule.tag)
-            )
+            let kind = match (rule.whole, rule.keys.is_empty()) {
+                (true, _) => " --whole",
+                (false, true) => " --untagged",
+                (false, false) => "",
+            };
+            let tag = shell::option("--tag", &rule.tag);
+            format!("codis-admin placement add {} {tag}{kind}", keys(rule))
         };
         self.replaced.iter().map(remove).chain(self.rules.iter().map(add)).collect()
     }

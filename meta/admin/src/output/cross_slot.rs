@@ -2,7 +2,7 @@
 
 use codis_member::clock::time_text;
 use codis_proto::admin::v1 as api;
-use codis_proto::link::v1::CrossSlot;
+use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 
 /// How many requests are shown per suggestion.
 const SHOWN_MAX: usize = 5;
@@ -44,10 +44,10 @@ fn requests(of: &api::PlacementSuggestion) -> impl Iterator<Item = String> {
     of.requests.iter().take(SHOWN_MAX).map(request).chain(more)
 }
 
-fn request(
-    CrossSlot { command, database, keys, client, refused, unix_ms, strayed }: &CrossSlot,
-) -> String {
-    let keys = keys.iter().map(|key| format!("\"{}\"", key.escape_ascii()));
+fn request(kind: &CrossSlot) -> String {
+    let CrossSlot { command, database, keys, client, refused, unix_ms, strayed, .. } = kind;
+    let keys =
+        keys.iter().filter(|key| !key.is_empty()).map(|key| format!("\"{}\"", key.escape_ascii()));
     let mut text = [command.to_uppercase()].into_iter().chain(keys).collect::<Vec<_>>().join(" ");
     if *database != 0 {
         text.push_str(&format!(" in database {database}"));
@@ -57,6 +57,8 @@ fn request(
     }
     if *refused > 0 {
         text.push_str(&format!(": refused {refused} times, last at {}", time_text(*unix_ms)));
+    } else if kind.doubt() != ScriptDoubt::None {
+        text.push_str(&format!(": not fully checked, last at {}", time_text(*unix_ms)));
     } else if *strayed > 0 {
         let last = time_text(*unix_ms);
         text.push_str(&format!(": used a key on the wrong server {strayed} times, last at {last}"));

@@ -305,9 +305,13 @@ fn rules(rules: &[meta::PlacementRule]) -> String {
         return "no rules: each key is in the slot of its name, or of its hash tag".to_owned();
     }
     let mut table = table(["db", "keys", "placed by the tag"]);
-    for meta::PlacementRule { database, keys, tag } in rules {
+    for meta::PlacementRule { database, keys, tag, whole } in rules {
         let database = database.map_or("any".to_owned(), |database| database.to_string());
-        let keys = if keys.is_empty() { "all" } else { keys };
+        let keys = match (&keys[..], whole) {
+            ("", true) => "all, also with hash tags",
+            ("", false) => "all",
+            (keys, _) => keys,
+        };
         table.add_row([&database, keys, tag]);
     }
     table.to_string()

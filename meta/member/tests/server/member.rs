@@ -120,6 +120,10 @@ impl Operations for FakeServers {
         self.weigh(addr, keys_max).await
     }
 
+    async fn index_of(&self, _: &str, _: u32) -> OperationResult<Option<Reason>> {
+        Ok(None)
+    }
+
     async fn sample(&self, addr: &str) -> OperationResult<Vec<KeySample>> {
         let samples = self.samples.lock();
         samples.get(addr).cloned().ok_or_else(|| silent(addr))

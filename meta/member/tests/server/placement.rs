@@ -11,7 +11,8 @@ use crate::member::Member;
 /// A new product with a rule, and two groups with masters a:1 and b:1.
 async fn product() -> Member {
     let member = Member::alone().await;
-    let rule = pb::PlacementRule { database: None, keys: "my:*".into(), tag: "my".into() };
+    let rule =
+        pb::PlacementRule { database: None, keys: "my:*".into(), tag: "my".into(), whole: false };
     let edit = pb::PlacementEdit { add: vec![rule], ..Default::default() };
     member.make(Change::PlacementEdit(edit)).await;
     for (gid, master) in [(1, "a:1"), (2, "b:1")] {

@@ -169,6 +169,12 @@ impl Operations for Reconciler {
         Ok(moves::memory(&self.context.dialer, addr, &self.context.servers.password).await?)
     }
 
+    async fn index_of(&self, addr: &str, database: u32) -> Result<Option<Reason>> {
+        let Context { dialer, servers, .. } = &*self.context;
+        let found = moves::indexes::obstacle(dialer, (addr, &servers.password), database).await;
+        found.map_err(|why| OperationError::NotScanned("list the indexes", addr.into(), why))
+    }
+
     async fn sample(&self, addr: &str) -> Result<Vec<KeySample>> {
         let sampled =
             moves::sample(&self.context.dialer, addr, &self.context.servers.password).await;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use codis_problems::Problem;
+use codis_problems::{Problem, Reason};
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 use codis_proto::meta::v1 as pb;
@@ -99,6 +99,9 @@ pub trait Operations: Send + Sync + 'static {
 
     /// Asks a server now about its memory.
     async fn memory(&self, addr: &str) -> Result<Memory>;
+
+    /// Why a whole database cannot leave a master; `None` if it has no search index there.
+    async fn index_of(&self, addr: &str, database: u32) -> Result<Option<Reason>>;
 
     /// Reads a representative sample of the keys in each database of a master.
     async fn sample(&self, addr: &str) -> Result<Vec<KeySample>>;

@@ -51,7 +51,7 @@ use super::trouble::Trouble;
 use super::usage::Usage;
 use super::walk::{Page, SCAN_COUNT, Walk};
 use super::weigh::{size_requests, sizes};
-use super::{Member, Mover, Servers};
+use super::{Member, Mover, Servers, indexes};
 use codis_client::{FollowError, Net, Request, Value, request};
 use eviction::Counters;
 use lane::Lane;
@@ -149,6 +149,10 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         }
         let filled = mover.filling.begin(destinations.pairs());
         let follower = mover.follow(&mut source).await?;
+        // The stream shows an index that is created from now on.
+        if let Some((_, reason)) = indexes::obstacles(&mut source, &destinations).await?.pop() {
+            return Err(Trouble::Unfit(reason));
+        }
         let mut walk = Walk::begin(&mut source).await?;
         // Reads then leave the usage of keys alone. Servers before Redis 7.2 answer with an error.
         source.ask(vec![(0, request(&["CLIENT", "NO-TOUCH", "ON"]))], CALL_MAX).await?;
@@ -547,6 +551,9 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let (lost_track, has_new_functions) = (&mut self.lost_track, &mut self.has_new_functions);
         let tell = |command: &Command<'_>, touched: Touched<'_>| match touched {
             Touched::Everything => *lost_track = true,
+            _ if indexes::creates_one(command) && !destinations.whole_databases().is_empty() => {
+                *lost_track = true;
+            }
             Touched::Functions => *has_new_functions = true,
             Touched::Key(database, key) => {
                 if destinations.of(database, key) == 0 {

@@ -60,6 +60,17 @@ impl Destinations {
         self.lanes[usize::from(self.placement.place(database, key))].0
     }
 
+    /// The whole databases that leave the source, with their slots.
+    pub(super) fn whole_databases(&self) -> Vec<(u32, u16)> {
+        let stays = |database, slot| {
+            self.change.as_ref().is_some_and(|it| it.before.of_whole(database) == Some(slot))
+        };
+        let leaves = |(database, slot): &(u32, u16)| {
+            self.lanes[usize::from(*slot)].0 != 0 && !stays(*database, *slot)
+        };
+        self.placement.whole_databases().filter(leaves).collect()
+    }
+
     /// Whether any key goes to this group.
     pub(super) fn lead_to(&self, group: u32) -> bool {
         self.lanes.iter().any(|(of, _)| *of == group)

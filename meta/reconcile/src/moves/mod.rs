@@ -32,6 +32,7 @@ mod foreign;
 mod foreign_counts;
 mod functions;
 mod handover;
+pub(crate) mod indexes;
 mod keys;
 mod link;
 mod memory;

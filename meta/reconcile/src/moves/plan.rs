@@ -449,7 +449,7 @@ mod tests {
     }
 
     fn jobs() -> pb::PlacementRule {
-        pb::PlacementRule { database: None, keys: "job:*".into(), tag: "jobs".into() }
+        pb::PlacementRule { database: None, keys: "job:*".into(), tag: "jobs".into(), whole: false }
     }
 
     fn slot(key: &[u8]) -> usize {

@@ -14,7 +14,7 @@ use super::destinations::Destinations;
 use super::exclusion::Moment;
 use super::plan::{Phase, Plan, SlotMove};
 use super::trouble::Trouble;
-use super::{Member, Mover, Servers};
+use super::{Member, Mover, Servers, indexes};
 use crate::leader::member::Lost;
 use codis_client::Net;
 
@@ -104,8 +104,18 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         slots: &[SlotMove],
     ) -> Result<(), Trouble> {
         // If the source cannot be followed, fail before anything has begun.
-        drop(self.follow(&mut self.open(&plan.source).await?).await?);
-        let ready = self.make_room(plan, moment, slots).await?;
+        let mut source = self.open(&plan.source).await?;
+        drop(self.follow(&mut source).await?);
+        let (destinations, mut slots) = (Destinations::of_slots(plan, slots), slots.to_vec());
+        for (slot, reason) in indexes::obstacles(&mut source, &destinations).await? {
+            let staying: Vec<_> = slots.extract_if(.., |one| one.slot == slot).collect();
+            self.put_off(&staying, &reason).await?;
+        }
+        drop(source);
+        if slots.is_empty() {
+            return Ok(());
+        }
+        let ready = self.make_room(plan, moment, &slots).await?;
         if ready.is_empty() {
             return Ok(());
         }

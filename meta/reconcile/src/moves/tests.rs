@@ -205,7 +205,12 @@ async fn a_sweep_that_began_while_moves_were_paused_lets_slots_go_first_later() 
 
 /// A change to a rule that places `key` in the slot of `t`.
 fn other_rules(phase: pb::placement_change::Phase) -> Option<pb::Placement> {
-    let rules = vec![pb::PlacementRule { database: None, keys: "k*".into(), tag: "t".into() }];
+    let rules = vec![pb::PlacementRule {
+        database: None,
+        keys: "k*".into(),
+        tag: "t".into(),
+        whole: false,
+    }];
     let change = Some(pb::PlacementChange { rules, phase: Some(phase), ..Default::default() });
     Some(pb::Placement { change, ..Default::default() })
 }
@@ -282,7 +287,12 @@ async fn a_sweep_ends_when_other_rules_take_effect() {
         pb::Slot { group: 2, leftovers_at: vec![1], ..Default::default() };
     state.slots[usize::from(slot(b"t"))].group = 1;
     let plan: &Plan = &Plan::all(&state)[&1];
-    let rules = vec![pb::PlacementRule { database: None, keys: "k*".into(), tag: "t".into() }];
+    let rules = vec![pb::PlacementRule {
+        database: None,
+        keys: "k*".into(),
+        tag: "t".into(),
+        whole: false,
+    }];
     state.placement = Some(pb::Placement { rules, ..Default::default() });
     let parts = Parts::new(&state);
     let mover = parts.mover();

@@ -594,7 +594,12 @@ async fn new_rules_remove_no_live_key_of_a_server_in_two_groups() {
     let slots = Some(pb::SlotRange { first: 0, last: 511 });
     meta.ok(Change::SlotsOffline(pb::SlotsOffline { slots })).await;
     meta.ok(Change::SlotsAssign(pb::SlotsAssign { slots, group: 2 })).await;
-    let rule = pb::PlacementRule { database: Some(0), keys: String::new(), tag: "tag".into() };
+    let rule = pb::PlacementRule {
+        database: Some(0),
+        keys: String::new(),
+        tag: "tag".into(),
+        whole: false,
+    };
     let add = vec![rule.clone()];
     meta.ok(Change::PlacementEdit(pb::PlacementEdit { add, remove: Vec::new() })).await;
     // As if keys had been copied from one to the other.

@@ -225,7 +225,12 @@ async fn old_copies_of_placement_rules_stay_if_their_owner_has_restarted_without
     let (before, slots) = (count(&from), Some(pb::SlotRange { first: slot, last: slot }));
     meta.ok(Change::SlotsOffline(pb::SlotsOffline { slots })).await;
     meta.ok(Change::SlotsAssign(pb::SlotsAssign { slots, group: 2 })).await;
-    let add = vec![pb::PlacementRule { database: Some(0), keys: String::new(), tag: "tag".into() }];
+    let add = vec![pb::PlacementRule {
+        database: Some(0),
+        keys: String::new(),
+        tag: "tag".into(),
+        whole: false,
+    }];
     meta.ok(Change::PlacementEdit(pb::PlacementEdit { add, remove: Vec::new() })).await;
     // The snapshot after the handover takes a second.
     run_all(&to, &["CONFIG SET rdb-key-save-delay 500"]);

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_conventions::shell::{option, word};
+use codis_conventions::shell::option;
 use codis_conventions::slots::hash_tag;
-use codis_proto::link::v1::CrossSlot;
+use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
 
+use super::kinds::{id_start, is_separator};
 use super::{Placement, Program, programs};
 
 /// The longest prefix of a suggested rule, in bytes. It leaves room for a name in the pattern.
@@ -19,10 +20,8 @@ pub enum Advice {
     Program(&'static Program),
     /// A rule for their namespace.
     Rule(pb::PlacementRule),
-    /// Their names have nothing in common, so all keys of this database go to one slot.
-    Database(pb::PlacementRule),
-    /// Only different names would help, because the keys have different hash tags.
-    Names,
+    /// No pattern can keep them together, so this whole database goes to one slot.
+    Database(u32),
     /// Rules for single databases separate the two ends of a MOVE. These commands remove them.
     Removal(String),
     /// No rule helps, because the request has no keys and needs all data on one server.
@@ -41,11 +40,8 @@ impl Advice {
                 let (keys, tag) = (option("--keys", &rule.keys), option("--tag", &rule.tag));
                 Some(format!("{database}{keys} {tag}"))
             }
-            Self::Database(rule) => {
-                let database = rule.database.unwrap_or_default();
-                Some(format!("--db {database} --tag {}", word(&rule.tag)))
-            }
-            Self::Names | Self::Removal(_) | Self::OneGroup => None,
+            Self::Database(database) => Some(format!("--db {database} --whole")),
+            Self::Removal(_) | Self::OneGroup => None,
         }
     }
 
@@ -56,7 +52,7 @@ impl Advice {
             Self::Program(program) => &program.rules,
             Self::Rule(rule) => std::slice::from_ref(rule),
             // Not for a whole database, because other programs may use it.
-            Self::Database(_) | Self::Names | Self::Removal(_) | Self::OneGroup => &[],
+            Self::Database(_) | Self::Removal(_) | Self::OneGroup => &[],
         }
     }
 }
@@ -70,30 +66,9 @@ pub struct Suggestion {
     pub requests: Vec<usize>,
 }
 
-fn is_separator(byte: u8) -> bool {
-    b":./|-_#".contains(&byte)
-}
-
-/// The common prefix of all names, up to and including a separator. For a single name, the part up
-/// to its first separator. Empty if there is none.
-#[must_use]
-pub fn stem<K: AsRef<[u8]>>(keys: &[K]) -> &[u8] {
-    let Some((first, others)) = keys.split_first() else { return &[] };
-    let first = first.as_ref();
-    let alike = |other: &K| {
-        let pairs = first.iter().zip(other.as_ref());
-        pairs.take_while(|(one, other)| one == other).count()
-    };
-    let end = match others.iter().map(alike).min() {
-        Some(alike) => first[..alike].iter().rposition(|byte| is_separator(*byte)),
-        None => first.iter().position(|byte| is_separator(*byte)),
-    };
-    end.filter(|end| *end > 0).map_or(&[], |end| &first[..=end])
-}
-
 /// The prefix of all keys of the program that has these keys: their common prefix up to its first
 /// colon, or else up to its first separator. A rule for a longer prefix would let the request run,
-/// but leave out other keys that the program uses with these.
+/// but leave out other keys that the program uses with these. So would a prefix with an id.
 fn namespace<K: AsRef<[u8]>>(keys: &[K]) -> &[u8] {
     let all = || keys.iter().map(K::as_ref);
     let Some(longest) = all().max_by_key(|key| key.len()) else { return &[] };
@@ -101,32 +76,10 @@ fn namespace<K: AsRef<[u8]>>(keys: &[K]) -> &[u8] {
     let is_common = |end: &usize| {
         all().all(|key| key.starts_with(&longest[..=*end]) || key == &longest[..*end])
     };
+    let name_len = id_start(longest).unwrap_or(longest.len());
     let first =
-        |fits: fn(u8) -> bool| (1..longest.len()).find(|end| fits(longest[*end])).filter(is_common);
+        |fits: fn(u8) -> bool| (1..name_len).find(|end| fits(longest[*end])).filter(is_common);
     first(|byte| byte == b':').or_else(|| first(is_separator)).map_or(&[], |end| &longest[..=end])
-}
-
-/// Adds requests to the known ones of their kind.
-pub fn merge(known: &mut CrossSlot, more: &CrossSlot) {
-    let counts = (known.refused + more.refused, known.strayed + more.strayed);
-    // A request that went wrong is more informative than one that worked.
-    let rank = |kind: &CrossSlot| (kind.refused + kind.strayed > 0, kind.unix_ms);
-    if rank(more) >= rank(known) {
-        known.clone_from(more);
-    }
-    (known.refused, known.strayed) = counts;
-}
-
-/// Merges several lists of request kinds. Each kind is listed once, with its latest keys and the
-/// sum of its refusals.
-#[must_use]
-pub fn merged<'a>(kinds: impl IntoIterator<Item = &'a CrossSlot>) -> Vec<CrossSlot> {
-    let mut found: BTreeMap<(&str, u32, &[u8]), CrossSlot> = BTreeMap::new();
-    for kind in kinds {
-        let known = found.entry((&kind.command, kind.database, stem(&kind.keys))).or_default();
-        merge(known, kind);
-    }
-    found.into_values().collect()
 }
 
 /// The key of a MOVE, and its two databases.
@@ -146,7 +99,8 @@ pub fn slots_of(placement: &Placement, request: &CrossSlot) -> BTreeSet<u16> {
 
 /// Whether rules put all these keys of a database in one slot. For a single key: whether a rule
 /// applies to it at all.
-fn joins<K: AsRef<[u8]>>(placement: &Placement, database: u32, keys: &[K]) -> bool {
+#[must_use]
+pub fn joins<K: AsRef<[u8]>>(placement: &Placement, database: u32, keys: &[K]) -> bool {
     let slot = |key: &K| match keys.len() {
         1 => placement.slot(database, key.as_ref()),
         _ => Some(placement.place(database, key.as_ref())),
@@ -156,12 +110,36 @@ fn joins<K: AsRef<[u8]>>(placement: &Placement, database: u32, keys: &[K]) -> bo
     first.is_some() && slots.all(|slot| slot == first)
 }
 
-/// Suggests how to put these keys of a database on one server. `keys` has only the keys whose names
-/// are known.
+/// Whether a request that has failed would work under these rules.
 #[must_use]
-pub fn advise<K: AsRef<[u8]>>(database: u32, keys: &[K]) -> Advice {
-    if keys.iter().any(|key| hash_tag(key.as_ref()).is_some()) {
-        return Advice::Names;
+pub fn is_cured(placement: &Placement, request: &CrossSlot) -> bool {
+    if moved(request).is_some() {
+        return slots_of(placement, request).len() <= 1;
+    }
+    match placement.of_whole(request.database) {
+        Some(_) => !needs_one_group(request),
+        None => {
+            request.doubt() == ScriptDoubt::None
+                && joins(placement, request.database, &request.keys)
+        }
+    }
+}
+
+/// Whether a request concerns more than one database. An EXEC without known keys has scripts, and
+/// the commands of modules have a dot in their names.
+fn needs_one_group(request: &CrossSlot) -> bool {
+    let is_of_database = request.command == "exec" || request.command.contains('.');
+    request.keys.is_empty() && request.doubt() == ScriptDoubt::None && !is_of_database
+}
+
+/// Suggests how to put these keys of a database on one server, in addition to the rules of
+/// `placement`. `keys` has only the keys whose names are known.
+#[must_use]
+pub fn advise<K: AsRef<[u8]>>(placement: &Placement, database: u32, keys: &[K]) -> Advice {
+    // Hash tags and older rules go before a new rule with a pattern.
+    let is_placed = |key: &[u8]| hash_tag(key).is_some() || placement.slot(database, key).is_some();
+    if keys.iter().any(|key| is_placed(key.as_ref())) {
+        return own_database(database);
     }
     if let Some(program) = programs().iter().find(|one| joins(&one.placement, database, keys)) {
         return Advice::Program(program);
@@ -170,7 +148,7 @@ pub fn advise<K: AsRef<[u8]>>(database: u32, keys: &[K]) -> Advice {
         Some(stem) => {
             Advice::Rule(only_in(database, rule(&format!("{stem}*"), &stem[..stem.len() - 1])))
         }
-        None => Advice::Database(all_of(database)),
+        None => own_database(database),
     }
 }
 
@@ -182,10 +160,9 @@ fn pattern_of(stem: &[u8]) -> Option<String> {
     (fits && !stem.contains(|c: char| c.is_control() || c == '{' || c == '}')).then_some(pattern)
 }
 
-/// The rule for all keys of a database. The first database is usually shared by several programs,
-/// so the rule names the next one.
-fn all_of(database: u32) -> pb::PlacementRule {
-    pb::PlacementRule { database: Some(database.max(1)), keys: String::new(), tag: "one".into() }
+/// The first database is usually shared by several programs, so the advice names the next one.
+fn own_database(database: u32) -> Advice {
+    Advice::Database(database.max(1))
 }
 
 /// Limits a rule to one database, so that keys of other databases stay where they are. Rules for
@@ -195,7 +172,7 @@ fn only_in(database: u32, rule: pb::PlacementRule) -> pb::PlacementRule {
 }
 
 fn rule(keys: &str, tag: &str) -> pb::PlacementRule {
-    pb::PlacementRule { database: None, keys: keys.into(), tag: tag.into() }
+    pb::PlacementRule { database: None, keys: keys.into(), tag: tag.into(), whole: false }
 }
 
 /// Suggests rules that would allow these requests, in addition to the existing `rules`. Requests
@@ -210,23 +187,20 @@ pub fn suggest(
     let known = Placement::of(rules)?;
     let mut programs: BTreeMap<&str, Suggestion> = BTreeMap::new();
     let mut stems: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    let mut databases: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
+    // By the database of the advice, and that of the requests.
+    let mut databases: BTreeMap<(u32, u32), Vec<usize>> = BTreeMap::new();
     let mut removals: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    let (mut names, mut keyless) = (Vec::new(), Vec::new());
-    for (place, request) in requests.iter().enumerate() {
-        if let Some((key, databases)) = moved(request) {
-            if slots_of(&known, request).len() > 1 {
-                removals.entry(known.removal(key, databases)).or_default().push(place);
+    let mut keyless = Vec::new();
+    for (place, request) in requests.iter().enumerate().filter(|(_, it)| !is_cured(&known, it)) {
+        let advice = match moved(request) {
+            Some((key, databases)) => Advice::Removal(known.removal(key, databases)),
+            None if needs_one_group(request) => Advice::OneGroup,
+            None if request.doubt() != ScriptDoubt::None => own_database(request.database),
+            // RediSearch has indexes only in database 0.
+            None if request.keys.is_empty() && request.command != "exec" => {
+                Advice::Database(request.database)
             }
-            continue;
-        }
-        if joins(&known, request.database, &request.keys) {
-            continue;
-        }
-        // An EXEC without known keys has scripts, which a rule for their database places.
-        let advice = match request.keys.is_empty() && request.command != "exec" {
-            true => Advice::OneGroup,
-            false => advise(request.database, &request.keys),
+            None => advise(&known, request.database, &request.keys),
         };
         match advice {
             Advice::Program(program) => {
@@ -238,9 +212,11 @@ pub fn suggest(
                 let stem = rule.keys.trim_end_matches('*').to_owned();
                 stems.entry(stem).or_default().push(place);
             }
-            Advice::Database(_) => databases.entry(request.database).or_default().push(place),
-            Advice::Names => names.push(place),
-            Advice::OneGroup | Advice::Removal(_) => keyless.push(place),
+            Advice::Database(whole) => {
+                databases.entry((whole, request.database)).or_default().push(place);
+            }
+            Advice::Removal(commands) => removals.entry(commands).or_default().push(place),
+            Advice::OneGroup => keyless.push(place),
         }
     }
     let by_stem = joined(stems).into_iter().map(|(rule, of)| {
@@ -249,26 +225,9 @@ pub fn suggest(
         Suggestion { advice: Advice::Rule(only_in(one.unwrap_or_default(), rule)), requests: of }
     });
     let mut all: Vec<Suggestion> = programs.into_values().chain(by_stem).collect();
-    // Existing rules may take precedence over new ones, and put some of the keys elsewhere.
-    for Suggestion { advice, requests: of } in &mut all {
-        let placement = Placement::of(&super::extended(rules, advice.rules()))?;
-        of.retain(|place| {
-            let request = &requests[*place];
-            let helps = joins(&placement, request.database, &request.keys);
-            if !helps {
-                databases.entry(request.database).or_default().push(*place);
-            }
-            helps
-        });
-    }
-    all.retain(|one| !one.requests.is_empty());
-    let by_database = databases.into_iter().map(|(database, requests)| {
-        let advice = Advice::Database(all_of(database));
-        Suggestion { advice, requests }
-    });
-    all.extend(by_database);
-    let others = removals.into_iter().map(|(commands, of)| (Advice::Removal(commands), of));
-    let others = others.chain([(Advice::Names, names), (Advice::OneGroup, keyless)]);
+    let others = databases.into_iter().map(|((whole, _), of)| (Advice::Database(whole), of));
+    let removals = removals.into_iter().map(|(commands, of)| (Advice::Removal(commands), of));
+    let others = others.chain(removals).chain([(Advice::OneGroup, keyless)]);
     let others = others.filter(|(_, requests)| !requests.is_empty());
     all.extend(others.map(|(advice, requests)| Suggestion { advice, requests }));
     Ok(all)
@@ -305,29 +264,9 @@ mod tests {
     }
 
     #[test]
-    fn a_stem_ends_with_the_last_separator_that_all_names_have() {
-        assert_eq!(stem(&["rq:job:1", "rq:job:2"]), b"rq:job:");
-        assert_eq!(stem(&["rq:job:1", "rq:jobs"]), b"rq:");
-        assert_eq!(stem(&["rq:job:1"]), b"rq:");
-        assert_eq!(stem(&["a", "b"]), b"");
-        assert_eq!(stem(&[":a", ":b"]), b"", "nothing is in front of it");
-        assert_eq!(stem::<&str>(&[]), b"");
-    }
-
-    #[test]
-    fn a_kind_that_several_proxies_report_is_counted_once() {
-        let kind = |key: &str, refused, unix_ms| CrossSlot {
-            refused,
-            unix_ms,
-            ..request(0, &[&format!("my:{key}"), "my:x"])
-        };
-        let all = merged(&[kind("a", 2, 5), kind("b", 1, 7), kind("c", 1, 6)]);
-        assert_eq!(all, [kind("b", 4, 7)]);
-    }
-
-    #[test]
     fn a_known_program_is_named_and_others_get_a_rule_by_their_names() {
-        let advice = |keys: &[&str]| advise(0, keys).arguments().unwrap_or_default();
+        let advice =
+            |keys: &[&str]| advise(&Placement::default(), 0, keys).arguments().unwrap_or_default();
         assert_eq!(advice(&["bull:mail:wait", "bull:mail:active"]), "--program bullmq");
         assert_eq!(
             advice(&["rq:queues"]),
@@ -337,23 +276,27 @@ mod tests {
         assert_eq!(advice(&["bull:mail:wait", "bull:video:wait"]), "--keys 'bull:*' --tag 'bull'");
         assert_eq!(advice(&["my:a", "my:b"]), "--keys 'my:*' --tag 'my'");
         assert!(advice(&["a", "b"]).starts_with("--db 1"));
-        assert!(advise(3, &["a", "b"]).arguments().is_some_and(|text| text.starts_with("--db 3")));
-        let in_third = advise(3, &["my:a", "my:b"]).arguments();
+        assert!(
+            advise(&Placement::default(), 3, &["a", "b"])
+                .arguments()
+                .is_some_and(|text| text.starts_with("--db 3"))
+        );
+        let in_third = advise(&Placement::default(), 3, &["my:a", "my:b"]).arguments();
         assert_eq!(in_third.as_deref(), Some("--db 3 --keys 'my:*' --tag 'my'"));
         for (stem, expected) in [
             ("it's", r"--keys 'it'\''s:*' --tag 'it'\''s'"),
             ("用户", "--keys '用户:*' --tag '用户'"),
             ("-a", "--keys='-a:*' --tag='-a'"),
             ("<a>*", r"--keys '\<a>\*:*' --tag '\<a>\*'"),
-            ("a\n", "--db 1 --tag one"),
-            ("a{", "--db 1 --tag one"),
-            (&"x".repeat(300), "--db 1 --tag one"),
+            ("a\n", "--db 1 --whole"),
+            ("a{", "--db 1 --whole"),
+            (&"x".repeat(300), "--db 1 --whole"),
         ] {
             let keys = [format!("{stem}:a"), format!("{stem}:b")];
             let requests = [request(0, &[&keys[0], &keys[1]])];
             assert_eq!(suggested(&[], &requests), [(expected.to_owned(), vec![0])]);
         }
-        assert_eq!(advice(&["{a}:1", "{b}:1"]), "");
+        assert_eq!(advice(&["{a}:1", "{b}:1"]), "--db 1 --whole");
     }
 
     #[test]
@@ -363,7 +306,9 @@ mod tests {
             (["my-app:jobs:1", "my-app:jobs:2"], "--keys 'my-app:*' --tag 'my-app'"),
             (["app_jobs_a:1", "app_jobs_b:1"], "--keys 'app_*' --tag 'app'"),
             (["tasks", "tasks:default"], "--keys 'tasks:*' --tag 'tasks'"),
-            (["", "tasks:default"], "--db 1 --tag one"),
+            (["run-5e0c4a6b-9d7f:a", "run-5e0c4a6b-9d7f:b"], "--keys 'run-*' --tag 'run'"),
+            (["5e0c4a6b-9d7f:a", "5e0c4a6b-9d7f:b"], "--db 1 --whole"),
+            (["", "tasks:default"], "--db 1 --whole"),
             (["agenda:jobs:by_next_run_at", "agenda:job:"], "--program agenda"),
             (["b_mail_api_settings", "b_mail_api_job_weights"], "--program bottleneck"),
             (["docket:stream", "docket:runs:a"], "--program pydocket"),
@@ -388,8 +333,7 @@ mod tests {
         let expected = [
             ("--keys 'jobs:*' --tag 'jobs'", vec![0, 1]),
             ("--keys 'my:*' --tag 'my'", vec![2, 3]),
-            ("--db 1 --tag one", vec![4]),
-            ("", vec![5]),
+            ("--db 1 --whole", vec![4, 5]),
         ];
         let expected = expected.map(|(text, requests)| (text.to_owned(), requests));
         assert_eq!(suggested(&known, &more), expected);
@@ -414,6 +358,27 @@ mod tests {
         let requests = [request(0, &["my:a", "my:b"])];
         let all = suggested(&known, &requests);
         assert!(all.len() == 1 && all[0].0.starts_with("--db 1"), "{all:?}");
+    }
+
+    #[test]
+    fn a_whole_database_cures_all_requests_that_stay_in_it() {
+        let of = |command: &str, keys, doubt: ScriptDoubt| CrossSlot {
+            command: command.into(),
+            doubt: doubt.into(),
+            ..request(0, keys)
+        };
+        let requests = [
+            of("ft.search", &[], ScriptDoubt::None),
+            of("eval", &["{a}", "{b}"], ScriptDoubt::None),
+            of("eval", &["my:a", "my:*"], ScriptDoubt::ListsUntagged),
+            of("fcall", &[], ScriptDoubt::PlainLibrary),
+            of("eval", &[], ScriptDoubt::None),
+        ];
+        let expected =
+            [("--db 0 --whole", vec![0]), ("--db 1 --whole", vec![1, 2, 3]), ("", vec![4])];
+        let expected = expected.map(|(text, requests)| (text.to_owned(), requests));
+        assert_eq!(suggested(&[rule("my:*", "my")], &requests), expected);
+        assert_eq!(suggested(&[super::super::whole_database(0)], &requests), expected[2..]);
     }
 
     #[test]

@@ -3,44 +3,51 @@
 use super::{Part, Placement, Rule};
 
 impl Placement {
-    /// A Lua table with four entries per rule: the first byte of its keys, its database as a
-    /// string, and the pattern and the replacement with which `gsub` turns a key into its tag. The
-    /// first two are `false` if the rule has none.
+    /// The elements of a list, both in Lua and in JSON. Each rule has four: the first byte of its
+    /// keys, its database as a string, and the pattern and the replacement with which `gsub` turns
+    /// a key into its tag. The first two are `false` if the rule has none. The first is `true` for
+    /// a whole database.
     #[must_use]
-    pub fn in_lua(&self) -> String {
+    pub fn in_lua(&self) -> Vec<u8> {
         let entries = self.rules.iter().map(|rule| {
-            let start = rule.start().first().map_or("false".into(), u8::to_string);
-            let database = rule.database.map_or("false".into(), |number| format!("'{number}'"));
-            format!("{start},{database},'{}','{}'", pattern(rule), replacement(rule))
+            let start = rule.start().first().map_or(rule.is_whole.to_string(), u8::to_string);
+            let database = rule.database.map_or("false".into(), |number| format!("\"{number}\""));
+            [start.into_bytes(), database.into_bytes(), pattern(rule), replacement(rule)]
+                .join(&b',')
         });
-        format!("{{{}}}", entries.collect::<Vec<_>>().join(","))
+        entries.collect::<Vec<_>>().join(&b',')
     }
 }
 
-/// Bytes as a pattern or a replacement in quotes spells them.
-fn escaped(bytes: &[u8]) -> String {
-    let escaped = bytes.iter().map(|byte| match char::from(*byte) {
-        plain if plain.is_ascii_alphanumeric() || ":_/".contains(plain) => plain.to_string(),
-        sign if sign.is_ascii_punctuation() => format!("%\\{byte:03}"),
-        _ => format!("\\{byte:03}"),
+/// Bytes as a pattern or a replacement in quotes spells them. Rules have no control characters.
+fn escaped(bytes: &[u8]) -> Vec<u8> {
+    let escaped = bytes.iter().flat_map(|byte| match byte {
+        b'"' | b'\\' => vec![b'\\', *byte],
+        b'^' | b'$' | b'(' | b')' | b'%' | b'.' | b'[' | b']' | b'*' | b'+' | b'-' | b'?' => {
+            vec![b'%', *byte]
+        }
+        _ => vec![*byte],
     });
     escaped.collect()
 }
 
-fn pattern(rule: &Rule) -> String {
+fn pattern(rule: &Rule) -> Vec<u8> {
     let parts =
         rule.keys.iter().enumerate().map(|(place, part)| match (part, rule.keys.get(place + 1)) {
             (Part::Text(text), _) => escaped(text),
-            (Part::Name(_), Some(Part::Text(next))) => format!("([^{}]+)", escaped(&next[..1])),
-            (Part::Name(_), _) => "(.+)".into(),
+            (Part::Name(_), Some(Part::Text(next))) => {
+                [b"([^", &escaped(&next[..1])[..], b"]+)"].concat()
+            }
+            (Part::Name(_), _) => b"(.+)".to_vec(),
         });
-    format!("^{}{}", parts.collect::<String>(), if rule.open { ".*" } else { "$" })
+    let end: &[u8] = if rule.open { b".*\"" } else { b"$\"" };
+    [b"\"^", &parts.flatten().collect::<Vec<_>>()[..], end].concat()
 }
 
-fn replacement(rule: &Rule) -> String {
-    let parts = rule.tag.iter().map(|part| match part {
+fn replacement(rule: &Rule) -> Vec<u8> {
+    let parts = rule.tag.iter().flat_map(|part| match part {
         Part::Text(text) => escaped(text),
-        Part::Name(number) => format!("%{}", number + 1),
+        Part::Name(number) => format!("%{}", number + 1).into_bytes(),
     });
-    parts.collect()
+    [b"\"", &parts.collect::<Vec<_>>()[..], b"\""].concat()
 }

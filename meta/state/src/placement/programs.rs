@@ -43,7 +43,7 @@ fn read() -> Vec<Program> {
         tag: String,
     }
     let file: File = toml::from_str(include_str!("programs.toml")).expect("a test reads the file");
-    let rule = |Known { keys, tag }| pb::PlacementRule { database: None, keys, tag };
+    let rule = |Known { keys, tag }| pb::PlacementRule { database: None, keys, tag, whole: false };
     let program = |Entry { name, about, rules }| {
         let rules: Vec<pb::PlacementRule> = rules.into_iter().map(rule).collect();
         let placement = Placement::of(&rules).expect("a test reads the rules");

@@ -269,6 +269,7 @@ impl Draw<'_> {
             database: None,
             keys: format!("{number}:*"),
             tag: "tag".into(),
+            whole: false,
         };
         let Some(change) = all.change.filter(|_| self.rng.u8(..) > 32) else {
             let of = |wanted: bool, number| if wanted { vec![rule(number)] } else { Vec::new() };

@@ -192,7 +192,12 @@ fn after_a_restore_lost_rules_take_effect_at_once_while_all_slots_are_offline() 
     before.ok(assign(0, 1023, 1));
     let mut cluster = restored(&backup_of(&before));
     cluster.ok(offline(0, 1023));
-    let rule = pb::PlacementRule { database: None, keys: "job:*".into(), tag: "jobs".into() };
+    let rule = pb::PlacementRule {
+        database: None,
+        keys: "job:*".into(),
+        tag: "jobs".into(),
+        whole: false,
+    };
     let edit = pb::PlacementEdit { add: vec![rule.clone()], ..Default::default() };
     cluster.ok(Change::PlacementEdit(edit));
     cluster.ok(assign(0, 1023, 1));

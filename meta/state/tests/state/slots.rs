@@ -292,7 +292,7 @@ fn a_move_is_given_up_before_its_barrier_and_the_reason_is_kept_until_the_next()
 }
 
 fn rules() -> Vec<pb::PlacementRule> {
-    vec![pb::PlacementRule { keys: "a:*".into(), tag: "a".into(), database: None }]
+    vec![pb::PlacementRule { keys: "a:*".into(), tag: "a".into(), database: None, whole: false }]
 }
 
 /// Adds rules, or cancels a change if there are none to add.

@@ -1,6 +1,7 @@
 //! What holds while a group has an older cluster version, and when that rises.
 
 use codis_proto::meta::v1 as pb;
+use codis_state::placement::{Placement, whole_database};
 use codis_state::version::{V1, V2, V3};
 use codis_state::{State, UndoneMove, VERSION};
 use pb::RefusalCode as Code;
@@ -75,7 +76,12 @@ fn command(change: Change) -> pb::Command {
 #[test]
 fn the_command_that_creates_the_product_decides_the_version() {
     let Change::ProductCreate(create) = product("demo") else { unreachable!() };
-    let placement = vec![pb::PlacementRule { database: None, keys: "a*".into(), tag: "a".into() }];
+    let placement = vec![pb::PlacementRule {
+        database: None,
+        keys: "a*".into(),
+        tag: "a".into(),
+        whole: false,
+    }];
     let of_v2 = Change::ProductCreate(pb::ProductCreate { placement, ..create });
     let bare = || Group { state: State::new(), index: 0 };
     let (mut first, mut second, mut newest) = (bare(), bare(), bare());
@@ -86,6 +92,24 @@ fn the_command_that_creates_the_product_decides_the_version() {
         assert_eq!((group.state.version(), group.stored().version), (version, stored));
         assert_eq!(State::from_snapshot(&group.state.snapshot()).unwrap().version(), version);
     }
+}
+
+#[test]
+fn no_older_member_or_proxy_takes_a_whole_database_for_another_rule() {
+    let mut group = Group { state: State::new(), index: 0 };
+    let add = vec![whole_database(1)];
+    let edit = Change::PlacementEdit(pb::PlacementEdit { add, ..Default::default() });
+    group.old(product("demo")).unwrap();
+    assert_eq!(group.newest(edit.clone()), Err(Code::UnsupportedVersion));
+    group.raise().unwrap();
+    group.newest(edit).unwrap();
+
+    let mut rules = group.state.topology().placement.clone();
+    assert!(Placement::of(&rules).unwrap().of_whole(1).is_some());
+    rules[0].whole = false;
+    assert!(Placement::of(&rules).is_err(), "so an older proxy reads it");
+    let old = pb::ProxyRegister { product: "demo".into(), protocol: 4, ..Default::default() };
+    assert_eq!(group.newest(Change::ProxyRegister(old)), Err(Code::ProxyTooOld));
 }
 
 #[test]

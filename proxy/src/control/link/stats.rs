@@ -24,7 +24,7 @@ const PERIOD_SILENT: Duration = Duration::from_millis(200);
 /// A master is reported if nothing was heard from it for this long, or all connections are lost.
 const UNHEARD_MIN: Duration = Duration::from_millis(500);
 
-/// How many kinds of cross-slot requests are reported.
+/// How many kinds of cross-slot requests that work are reported, and as many that fail.
 const CROSS_SLOTS_MAX: usize = 32;
 
 /// How many slow requests are reported, and how many characters of each.
@@ -185,8 +185,8 @@ fn busy_clients(shards: &[ShardStats]) -> Vec<wire::BusyClient> {
 fn cross_slots<'a>(of_shards: impl Iterator<Item = &'a CrossSlot>) -> Vec<CrossSlot> {
     let mut kinds = placement::merged(of_shards);
     kinds.sort_by_key(|kind| Reverse(kind.unix_ms));
-    kinds.truncate(CROSS_SLOTS_MAX);
-    kinds
+    let (failing, working): (Vec<_>, Vec<_>) = kinds.into_iter().partition(placement::fails);
+    [failing, working].into_iter().flat_map(|all| all.into_iter().take(CROSS_SLOTS_MAX)).collect()
 }
 
 /// The masters that no shard has heard from lately, with how long the shards have waited for each.

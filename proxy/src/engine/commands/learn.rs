@@ -257,7 +257,8 @@ impl Learned {
         let waiters = std::mem::take(&mut asked.waiters);
         *known = match (learned, asked.replies.collected.0.take()) {
             (Some(id), _) => {
-                let needed = usize::from(id.0) + 1;
+                let other = command::in_whole_database(id).unwrap_or(id);
+                let needed = usize::from(id.0.max(other.0)) + 1;
                 if core.stats.commands.len() < needed {
                     core.stats.commands.resize(needed, CommandStats::default());
                 }

@@ -84,6 +84,8 @@ pub(crate) struct Core {
     pub(crate) gathers: Slab<SplitRequest>,
     pub(crate) loans: BTreeMap<SessionId, Loan>,
     pub(crate) cross_slots: CrossSlots,
+    /// The address after the bytes that are being run; see [`Core::ends_input`].
+    pub(crate) input_end: usize,
     /// How many rounds of questions to several servers there have been.
     rounds: u32,
 
@@ -164,6 +166,7 @@ impl Core {
             gathers: Slab::new(),
             loans: BTreeMap::new(),
             cross_slots: CrossSlots::default(),
+            input_end: 0,
             rounds: 0,
             effects: Vec::new(),
             events: VecDeque::new(),

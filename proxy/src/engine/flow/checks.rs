@@ -174,7 +174,7 @@ impl Engine {
             (Vec::new(), self.transactions.next_database(&self.core, session));
         command::keys(id, request, &mut keys).ok()?;
         let mut slots = self.core.routes.slots_in(database, id, request, &keys);
-        if keys.is_empty() && runs_script(id) {
+        if keys.is_empty() && (runs_script(id) || id.is_of_database()) {
             slots.insert(self.core.slot_of_keyless(database, request)?);
         }
         Some(slots)

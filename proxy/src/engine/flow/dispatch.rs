@@ -247,6 +247,11 @@ impl Engine {
             Ok(None) => self.refuse_unresolved(session, request, error),
             Ok(Some(id)) => {
                 self.core.sessions[session].last_command = id;
+                let database = self.transactions.next_database(&self.core, session);
+                let id = match self.core.learned_in(session, id, database) {
+                    Ok(id) => id,
+                    Err(flow) => return flow,
+                };
                 match flags.are_ordinary() {
                     true => self.dispatch_other(Call { session, id, request }),
                     false => self.dispatch_special(Call { session, id, request }),

@@ -185,6 +185,7 @@ impl Engine {
             None => std::mem::take(&mut self.progress),
         };
         let mut position = 0;
+        self.core.input_end = bytes.as_ptr_range().end.addr();
         while position < bytes.len() && may_run(&mut self.core, session) {
             let rest = &bytes[position..];
             let unauthenticated;

@@ -43,6 +43,7 @@ impl Engine {
                 }
             }
             Kind::Functions => self.pause.on_functions(&mut self.core, reply),
+            Kind::Twins { group } => self.core.on_twins(group, Some(reply)),
             Kind::Weight => self.traffic.on_weight(&self.core, reply),
             Kind::Cache => self.cache.on_fetched(&mut self.core, backend, reply),
             Kind::Exec { session, sequence } => {
@@ -185,6 +186,7 @@ impl Engine {
             Kind::Survey { survey } => survey::on_reply(&mut self.core, backend, survey, error),
             Kind::Version => self.versions.on_reply(&mut self.core, backend, error),
             Kind::Functions => self.pause.on_functions(&mut self.core, error),
+            Kind::Twins { group } => self.core.on_twins(group, None),
             Kind::Part { gather, part } => self.core.on_part(gather, part, error),
             Kind::Reply { session, sequence }
             | Kind::Whole { session, sequence }

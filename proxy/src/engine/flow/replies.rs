@@ -6,6 +6,7 @@ use crate::engine::Engine;
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::servers::handshake::{REPLY_BYTES_MAX, drop_other_users};
 use crate::engine::core::servers::health::is_read_only_error;
+use crate::engine::core::servers::scripts::Retry;
 use crate::engine::core::{Core, Flags, InFlight, Kind, Role, Stall, State};
 use crate::engine::features::{cache, fanout};
 use crate::ids::{BackendId, SessionId};
@@ -227,7 +228,9 @@ impl Engine {
             Kind::Fan { fan, .. } => self.fans.holder(fan),
             Kind::Cache => return cache::on_piece(&mut self.core, backend, piece),
             // The server has all of this in its memory too, and it has no limit there.
-            Kind::Functions => return source.reply.partial.extend_from_slice(piece),
+            Kind::Functions | Kind::Twins { .. } => {
+                return source.reply.partial.extend_from_slice(piece);
+            }
             Kind::Ping
             | Kind::Time
             | Kind::Role
@@ -317,10 +320,18 @@ impl Engine {
         entry: &InFlight,
         reply: &[u8],
     ) {
-        let explained;
+        let (explained, failed);
         let restored = self.core.reply_without_checks(backend, entry, reply);
         let mut reply = restored.as_deref().unwrap_or(reply);
         if reply[0] == b'-' {
+            match self.core.after_lost_script(backend, entry, reply) {
+                Some(Retry::Sent) => return,
+                Some(Retry::Failed(error)) => {
+                    failed = error;
+                    reply = &failed;
+                }
+                None => {}
+            }
             on_error_reply(&mut self.core, backend, entry, reply);
             if self.core.retry_at_master(backend, entry, reply) {
                 return;

@@ -146,6 +146,7 @@ impl Engine {
                 | Kind::Survey { .. }
                 | Kind::Version
                 | Kind::Functions
+                | Kind::Twins { .. }
                 | Kind::Weight
                 | Kind::Cache
                 | Kind::Swallow

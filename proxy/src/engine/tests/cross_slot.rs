@@ -34,10 +34,10 @@ fn requests_that_work_only_while_one_server_has_their_keys_are_remembered() {
 }
 
 #[test]
-fn a_refused_request_is_the_one_remembered_for_its_kind() {
+fn a_refused_request_is_remembered_beside_those_that_work() {
     let mut rig = two_servers();
     rig.runs(&["RENAME x k", "RENAME k x", "RENAME x y"]);
-    assert_eq!(remembered(&rig), ["rename x k 2"]);
+    assert_eq!(remembered(&rig), ["rename x k 2", "rename x y 0"]);
 }
 
 #[test]
@@ -121,6 +121,6 @@ fn a_client_is_known_by_its_name_or_else_by_its_host() {
     rig.session = rig.engine.on_client_open(2, "10.1.2.3:4567".parse().ok());
     for (first, expected) in [("PING", "10.1.2.3"), ("CLIENT SETNAME shop", "shop")] {
         rig.runs(&[first, "RENAME x k"]);
-        assert_eq!(rig.engine.stats().cross_slots[0].client, expected);
+        assert_eq!(rig.engine.stats().cross_slots.pop().expect("a kind").client, expected);
     }
 }

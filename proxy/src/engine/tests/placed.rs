@@ -20,6 +20,7 @@ fn placed_with(rules: &[(Option<u32>, &str)], state: SlotState) -> Rig {
         database: *database,
         keys: (*keys).into(),
         tag: "k".into(),
+        whole: false,
     };
     let rules: Vec<PlacementRule> = rules.iter().map(rule).collect();
     let mut topology = groups(2, &["a:1", "b:1"], &[("k", state)]);

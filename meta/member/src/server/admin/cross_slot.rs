@@ -3,51 +3,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_problems::{Notes as _, Problem, english, phrase, problem};
+use codis_problems::{Notes as _, english, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::placement::{self, Advice, Placement, Suggestion};
-use codis_state::settings::{self, Setting};
 use futures_util::future::{join, join_all};
 use tonic::{Request, Status};
 
-use super::misplaced;
 use super::owners::KeyOwners;
 use super::plain::OneChange;
 use super::room::Moves;
+use super::{misplaced, refusals};
 use crate::server::serving::Serving;
 use crate::server::{refused, survival};
+use codis_raft::node::unix_ms;
 use codis_reconcile::KeySample;
 use codis_reconcile::Machines;
-
-/// How long a script that used a key of another server is a problem, in milliseconds.
-const STRAY_MS: u64 = 3_600_000;
-
-/// How many such problems `status` has at most.
-const STRAYS_MAX: usize = 5;
-
-/// The problems of scripts that have used keys of other servers, and would do so again.
-pub(super) fn strays(data: &pb::State, mut kinds: Vec<CrossSlot>, unix_ms: u64) -> Vec<Problem> {
-    let is_allowed = |kind: &CrossSlot| match settings::text(data, Setting::ScriptKeys) {
-        // Scripts may still list the keys of a pattern.
-        "refuse" => kind.keys.last().is_some_and(|key| key.iter().any(|it| b"*?[".contains(it))),
-        mode => mode == "report",
-    };
-    kinds.retain(|kind| kind.strayed > 0 && kind.unix_ms + STRAY_MS > unix_ms && is_allowed(kind));
-    if kinds.is_empty() {
-        return Vec::new();
-    }
-    let suggestions = placement::suggest(&KeyOwners::of(data).rules, &kinds).unwrap_or_default();
-    let problems = suggestions.iter().filter_map(|one| {
-        let kind = &kinds[*one.requests.first()?];
-        let (key, database) = (kind.keys.last()?.escape_ascii(), kind.database);
-        let (client, advice) = (&kind.client, show(one, &kinds).remedy);
-        Some(problem!(ScriptUsesKeyElsewhere { client, key, database, advice }))
-    });
-    problems.take(STRAYS_MAX).collect()
-}
 
 /// Suggests rules for recently refused requests, and estimates which keys they would move.
 pub(super) async fn suggest(
@@ -56,9 +29,16 @@ pub(super) async fn suggest(
 ) -> Result<api::PlacementSuggestions, Status> {
     let owners = serving.node.read(|state| KeyOwners::of(state.data())).await?;
     let mut refused = serving.links.cross_slots();
-    refused.retain(|kind| kind.refused + kind.strayed > 0);
+    let has_own = owners.rules.iter().any(|rule| rule.whole && rule.database == Some(1));
+    refused.retain(placement::fails);
     refused.sort_by_key(|kind| std::cmp::Reverse(kind.refused + kind.strayed));
-    let suggestions = placement::suggest(&owners.rules, &refused).map_err(Status::internal)?;
+    let mut suggestions = placement::suggest(&owners.rules, &refused).map_err(Status::internal)?;
+    // A program that has gone to its own database no longer fails in the first one.
+    let is_recent = |place: &usize| refusals::is_recent(&refused[*place], unix_ms());
+    suggestions.retain(|one| {
+        !(has_own && matches!(one.advice, Advice::Database(1)))
+            || one.requests.iter().any(is_recent)
+    });
     if suggestions.is_empty() {
         return Ok(api::PlacementSuggestions::default());
     }
@@ -79,7 +59,7 @@ pub(super) async fn suggest(
     Ok(api::PlacementSuggestions { suggestions, ..Default::default() }.with_notes(notes))
 }
 
-fn show(
+pub(super) fn show(
     Suggestion { advice, requests }: &Suggestion,
     all: &[CrossSlot],
 ) -> api::PlacementSuggestion {
@@ -89,15 +69,14 @@ fn show(
         Advice::Program(_) | Advice::Rule(_) | Advice::Database(_) => {
             advice.arguments().as_deref().map(add)
         }
-        Advice::OneGroup | Advice::Names => None,
+        Advice::OneGroup => None,
     };
     let phrase = match (advice, command) {
-        (Advice::Database(_), _) if requests.iter().all(|place| all[*place].database == 0) => {
-            phrase!(UseDatabase { command: add("--db 1 --tag one") })
+        (Advice::Database(own), Some(command)) if *own != all[requests[0]].database => {
+            phrase!(UseDatabase { command })
         }
-        (Advice::OneGroup, _) => phrase!(UseOneGroup {}),
         (_, Some(command)) => phrase!(RunCommand { command }),
-        (_, None) => phrase!(UseOneTag {}),
+        (_, None) => phrase!(UseOneGroup {}),
     };
     api::PlacementSuggestion {
         rules: advice.rules().to_vec(),
@@ -193,10 +172,9 @@ fn broken(
     owners: &KeyOwners,
     after: &[u32],
 ) -> Result<Vec<api::PlacementSuggestion>, Status> {
-    let mut parted =
-        parted(owners, after, serving.links.cross_slots()).map_err(Status::internal)?;
-    // The counters are about refusals under the current placement, not after the moves.
-    parted.iter_mut().for_each(|kind| (kind.refused, kind.strayed) = (0, 0));
+    let mut kinds = serving.links.cross_slots();
+    kinds.retain(|kind| !placement::fails(kind));
+    let parted = parted(owners, after, kinds).map_err(Status::internal)?;
     let suggestions = placement::suggest(&owners.rules, &parted).map_err(Status::internal)?;
     Ok(suggestions.iter().map(|one| show(one, &parted)).collect())
 }
@@ -259,7 +237,8 @@ mod tests {
         after[7] = 2;
         assert_eq!(parted(&owners(vec![1; 1024]), &after, search.clone()), Ok(search.clone()));
         let suggestions = placement::suggest(&[], &search).expect("no rules");
-        assert!(show(&suggestions[0], &search).remedy.contains("no rule helps"));
+        let remedy = show(&suggestions[0], &search).remedy;
+        assert_eq!(remedy, "codis-admin placement add --db 0 --whole");
     }
 
     #[test]
@@ -270,7 +249,12 @@ mod tests {
         let keys = ["my:a", "my:b", "x", "y"].map(|key| key.as_bytes().to_vec()).to_vec();
         assert!(keys.iter().all(|key| usize::from(slots::slot(key)) != tag), "they are on group 1");
         let samples = [KeySample { database: 0, total: 400, keys }];
-        let rule = pb::PlacementRule { database: None, keys: "my:*".into(), tag: "my".into() };
+        let rule = pb::PlacementRule {
+            database: None,
+            keys: "my:*".into(),
+            tag: "my".into(),
+            whole: false,
+        };
         let moved = relocations(&owners(groups), &[rule], &samples).expect("a good rule");
         assert_eq!(moved, [api::Relocation { from_gid: 1, to_gid: 2, keys: 200 }]);
     }

@@ -116,7 +116,7 @@ mod tests {
     use codis_conventions::slots::slot;
 
     fn rule(keys: &str, tag: &str) -> pb::PlacementRule {
-        pb::PlacementRule { database: None, keys: keys.into(), tag: tag.into() }
+        pb::PlacementRule { database: None, keys: keys.into(), tag: tag.into(), whole: false }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tonic::{Request, Status};
 
 use super::plain::OneChange;
 use super::room::Moves;
-use super::{change, groups, view};
+use super::{change, groups, indexes, view};
 use crate::server::serving::Serving;
 
 /// Queues moves, and reports what they have to wait for. Refuses them if the keys cannot fit.
@@ -20,17 +20,22 @@ pub(super) async fn migrate(
     request: Request<api::MigrateSlotsRequest>,
 ) -> Result<api::Changed, Status> {
     let (_, change) = request.get_ref().clone().take_apart();
-    refuse_without_room(serving, change).await?;
+    refuse_impossible(serving, change).await?;
     let changed = change::one(serving, request).await?;
     Ok(changed.with_notes(serving.node.read_stale(|state| notes(state.data())).await?))
 }
 
-/// Refuses a change whose keys cannot fit into their targets.
-pub(super) async fn refuse_without_room(serving: &Serving, change: Change) -> Result<(), Status> {
+/// Refuses a change whose keys cannot fit into their targets, or would leave an index behind.
+pub(super) async fn refuse_impossible(serving: &Serving, change: Change) -> Result<(), Status> {
     // If the state refuses the change, this may be the retry of a call that has already run.
-    let moves =
-        move |state: &State| Some(Moves::of_change(state.data(), &state.after(&change).ok()?));
-    let Some(moves) = serving.node.read_stale(moves).await? else { return Ok(()) };
+    let moves = move |state: &State| {
+        let (before, after) = (state.data(), state.after(&change).ok()?);
+        Some((Moves::of_change(before, &after), indexes::moved(before, &after)))
+    };
+    let Some((moves, databases)) = serving.node.read_stale(moves).await? else { return Ok(()) };
+    if let Some((_, why)) = indexes::obstacles(serving, &databases).await.pop() {
+        return Err(groups::not_fit(serving, why));
+    }
     moves.refusal(serving).await.map_or(Ok(()), |why| Err(groups::not_fit(serving, why)))
 }
 

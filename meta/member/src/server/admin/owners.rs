@@ -61,7 +61,12 @@ mod tests {
 
     #[test]
     fn a_key_is_misplaced_if_a_rule_assigns_it_to_another_group() {
-        let rule = pb::PlacementRule { database: None, keys: "my:*".into(), tag: "my".into() };
+        let rule = pb::PlacementRule {
+            database: None,
+            keys: "my:*".into(),
+            tag: "my".into(),
+            whole: false,
+        };
         let (own, placed) = (u32::from(slots::slot(b"my:a")), usize::from(slots::slot(b"my")));
         let samples =
             [KeySample { database: 0, total: 2, keys: vec![b"x".to_vec(), b"my:a".to_vec()] }];

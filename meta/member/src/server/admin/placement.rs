@@ -1,13 +1,16 @@
 //! The placement rules.
 
+use std::sync::Arc;
+
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::version::V5;
 use pb::command::Change;
 use tonic::{Request, Status};
 
 use super::plain::OneChange as _;
 use super::room::Moves;
-use super::{change, moves};
+use super::{change, groups, moves};
 use crate::server::refused;
 use crate::server::serving::Serving;
 
@@ -22,8 +25,27 @@ pub(super) async fn edit(
     serving: &Serving,
     mut request: Request<api::EditPlacementRequest>,
 ) -> Result<api::Changed, Status> {
-    moves::refuse_without_room(serving, in_order(serving, request.get_mut()).await?).await?;
+    refuse_older_proxies(serving, &request.get_ref().add).await?;
+    moves::refuse_impossible(serving, in_order(serving, request.get_mut()).await?).await?;
     change::one(serving, request).await
+}
+
+/// Refuses a rule for a whole database while a proxy runs that would have to stop serving for it.
+pub(super) async fn refuse_older_proxies(
+    serving: &Serving,
+    rules: &[pb::PlacementRule],
+) -> Result<(), Status> {
+    if !rules.iter().any(|rule| rule.whole) {
+        return Ok(());
+    }
+    let upgrade = Arc::clone(&serving.upgrade);
+    let progress = serving.node.read(move |state| upgrade.progress(state.data())).await?;
+    if progress.cluster_version >= V5 && progress.proxies.is_empty() {
+        return Ok(());
+    }
+    let why = "a whole database cannot be placed yet: finish the upgrade of all members and proxies \
+               first (`codis-admin status` lists them)";
+    Err(groups::not_fit(serving, why))
 }
 
 /// Compares the keys that a change of the rules would move with the room on their targets.
@@ -80,7 +102,7 @@ mod tests {
     fn a_rule_for_a_whole_database_comes_before_those_for_all_databases() {
         let rule = |database, keys: &str| {
             let (keys, tag) = (keys.to_owned(), "t".to_owned());
-            pb::PlacementRule { database, keys, tag }
+            pb::PlacementRule { database, keys, tag, whole: false }
         };
         let (bull, rq, old) = (rule(None, "bull:*"), rule(None, "rq:*"), rule(Some(2), ""));
         let (new, other) = (rule(Some(1), ""), rule(None, "x:*"));

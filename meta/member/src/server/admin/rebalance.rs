@@ -12,7 +12,7 @@ use pb::RefusalCode as Code;
 use tonic::{Request, Status};
 
 use super::plan::{self, Move, Sizes, Slot};
-use super::{groups, moves};
+use super::{groups, indexes, moves};
 use crate::server::refused;
 use crate::server::serving::Serving;
 use crate::server::shape::capacity;
@@ -26,6 +26,7 @@ struct Look {
     slots: Vec<pb::Slot>,
     notes: Vec<Problem>,
     has_served: bool,
+    whole_databases: Vec<indexes::Holder>,
 }
 
 /// The weights of the slots, by group.
@@ -66,6 +67,10 @@ pub(super) async fn plan(
         look.notes.retain(|note| !ProblemCode::PlanOmitsOffline.is_of(note));
         let is_used = look.has_served && !offline.is_empty();
         look.notes.extend(is_used.then(|| problem!(PlanAssignsUsed { count: offline.len() })));
+    }
+    if drained == 0 {
+        let fixed = indexes::fixed_slots(serving, &look.whole_databases).await;
+        slots.iter_mut().for_each(|slot| slot.moves |= fixed.contains(&slot.number));
     }
     let moves = match request.by() {
         _ if drained != 0 => plan::drain(&groups, &slots, drained),
@@ -132,6 +137,7 @@ fn look(data: &pb::State, drained: u32) -> Result<Look, Refusal> {
         slots: data.slots.clone(),
         notes,
         has_served: data.has_served,
+        whole_databases: indexes::holders(data),
     })
 }
 

@@ -172,6 +172,8 @@ async fn plan_once(
     }
     if let Some(change) = plan.change.clone() {
         let goal = change.goal.clone().unwrap_or_default();
+        let rules = goal.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
+        super::placement::refuse_older_proxies(serving, rules).await?;
         let change = Change::GoalSet(change);
         let tried = serving.node.read_stale(move |state| state.after(&change).map(drop)).await?;
         tried.map_err(refused::by_rule)?;

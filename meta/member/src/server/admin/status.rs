@@ -84,7 +84,7 @@ async fn of(
             // What the list of members needs in addition.
             let rest =
                 pb::State { members_seen: data.members_seen.clone(), ..pb::State::default() };
-            let strays = super::cross_slot::strays(data, cross_slots, unix_ms());
+            let strays = super::refusals::problems(data, cross_slots, unix_ms());
             let mut found = [problems::of_state(state), of_losses, strays, shape.problems].concat();
             found.extend(super::shape::unfinished(data, shape.waits));
             found.extend(super::sentinels::too_few(data, &sentinels));

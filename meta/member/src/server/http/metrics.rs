@@ -18,6 +18,7 @@ use pb::slot_action::Phase;
 use pb::{Presence, Slot};
 
 use super::move_metrics;
+use crate::server::admin::refusals::Refused;
 use crate::server::backups::overdue_since;
 use crate::server::serving::{Services, Serving};
 use crate::server::survival;
@@ -92,6 +93,8 @@ async fn write_member(page: &mut Page, serving: &Serving) -> Result<(), Gone> {
     if status.role == raft::Role::Leader {
         write_survival(page, survival::now(serving).await?.as_ref());
         move_metrics::write(page, &serving.servers.moves());
+        let kinds = serving.links.cross_slots();
+        serving.node.read_stale(|state| Refused::of(state.data(), kinds)).await?.write(page);
         let stored = serving.node.read_stale(|state| state.data().backups.clone()).await?;
         write_backups(page, &serving.backups.status(stored.unwrap_or_default()));
     }

@@ -9,6 +9,7 @@
 //! `peers` tells proxies of each other.
 
 mod acks;
+mod failures;
 mod feed;
 mod peers;
 mod presence;

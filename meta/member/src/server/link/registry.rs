@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use codis_proto::TOKEN_TAKEN_KEY;
 use codis_proto::link::v1::order::What;
 use codis_proto::link::v1::{CrossSlot, Done, Stats};
-use codis_state::placement::merged;
+use codis_state::placement::{fails, merged};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -33,6 +33,7 @@ struct Inner {
     orders: BTreeMap<u64, oneshot::Sender<Done>>,
     /// The last counters of each proxy, and when they arrived.
     stats: BTreeMap<String, (u64, Stats)>,
+    failures: super::failures::Failures,
 }
 
 struct Entry {
@@ -178,7 +179,10 @@ impl Registry {
 
     /// Stores a proxy's counters.
     pub(super) fn count_up(&self, token: &str, stats: Stats) {
-        self.inner.lock().stats.insert(token.to_owned(), (unix_ms(), stats));
+        let Inner { stats: all, failures, .. } = &mut *self.inner.lock();
+        let before = all.get(token).map_or(&[][..], |(_, before)| &before.cross_slots);
+        failures.add(before, &stats.cross_slots);
+        all.insert(token.to_owned(), (unix_ms(), stats));
     }
 
     /// See [`Links::seen`](super::Links::seen).
@@ -222,7 +226,11 @@ impl Registry {
     /// The requests that need keys in several slots on one server, as reported by all proxies, by
     /// kind.
     pub(super) fn cross_slots(&self) -> Vec<CrossSlot> {
-        merged(self.inner.lock().stats.values().flat_map(|(_, stats)| &stats.cross_slots))
+        let inner = self.inner.lock();
+        let reported = inner.stats.values().flat_map(|(_, stats)| &stats.cross_slots);
+        let mut kinds = merged(reported.filter(|kind| !fails(kind)));
+        kinds.extend_from_slice(inner.failures.all());
+        kinds
     }
 
     /// See [`Links::slot_loads`](super::Links::slot_loads).

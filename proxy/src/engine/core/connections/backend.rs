@@ -17,7 +17,7 @@ use crate::resp::{Protocol, read, write};
 use crate::slots::SlotSet;
 use crate::stats::{BackendMetrics, BackendState};
 use crate::topology::{Address, Process, WriteAcks};
-use ahash::AHashSet;
+use ahash::{AHashMap, AHashSet};
 use codis_conventions::server_errors::Condition;
 use codis_service::backoff::Backoff;
 use codis_state::scripts::Digest;
@@ -544,10 +544,27 @@ impl Backend {
         None
     }
 
+    /// All bytes that are still kept. They end at `written`.
+    fn kept_bytes(&self) -> Vec<u8> {
+        let pieces = self.sent.iter().map(|sent| &*sent.segment).chain([&self.sending[..]]);
+        pieces.chain(self.output.queued()).collect::<Vec<_>>().concat()
+    }
+
+    /// Like [`Backend::sent_bytes`], also for a request that is in several segments.
+    pub(crate) fn bytes_from(&self, offset: u32) -> Vec<u8> {
+        let mut bytes = self.kept_bytes();
+        let start = bytes.len().checked_sub(self.written.wrapping_sub(offset) as usize);
+        start.map(|start| bytes.split_off(start)).unwrap_or_default()
+    }
+
+    /// Whether the request at this offset has not been passed to the driver yet.
+    pub(crate) fn is_in_batch(&self, offset: u32) -> bool {
+        self.written.wrapping_sub(offset) <= self.written.wrapping_sub(self.taken)
+    }
+
     /// The bytes of each request in flight.
     pub(crate) fn request_bytes(&self) -> impl Iterator<Item = Vec<u8>> {
-        let pieces = self.sent.iter().map(|sent| &*sent.segment).chain([&self.sending[..]]);
-        let bytes = pieces.chain(self.output.queued()).collect::<Vec<_>>().concat();
+        let bytes = self.kept_bytes();
         let first = self.written.wrapping_sub(bytes.len() as u32);
         let starts = self.in_flight.iter().map(|entry| entry.offset);
         let ends = starts.clone().skip(1).chain([self.written]);
@@ -657,6 +674,8 @@ impl Refusal {
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
     pub(crate) digests: AHashSet<Digest>,
+    /// Scripts with checks that were sent with EVAL, each with the offset of the last such request.
+    pub(crate) texts: AHashMap<Digest, u32>,
     /// A script with checks was called on it, and whether one was in a transaction.
     pub(crate) has_checks: bool,
     pub(crate) has_queued_checks: bool,
@@ -665,6 +684,6 @@ pub(crate) struct Loaded {
 impl Loaded {
     /// Forgets them after a reconnect, or after the server's scripts have changed.
     pub(crate) fn clear(&mut self) {
-        self.digests = AHashSet::new();
+        (self.digests, self.texts) = Default::default();
     }
 }

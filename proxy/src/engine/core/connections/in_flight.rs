@@ -38,6 +38,8 @@ pub(crate) enum Kind {
     Version,
     /// A master's reply to FUNCTION LIST, for CLIENT PAUSE.
     Functions,
+    /// The same, for the checks of the functions of a group.
+    Twins { group: u32 },
     /// The memory that a key uses; see [`crate::engine::inspect::traffic`].
     Weight,
     /// The reply to a request of the cache for hot keys; see [`crate::engine::features::cache`].

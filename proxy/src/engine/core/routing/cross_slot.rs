@@ -3,22 +3,29 @@
 //! Such a request works while one server has all its keys, and is refused when several servers have
 //! them. Operators need to know about both: which placement rule would help (`codis-admin placement
 //! suggest`), and which requests would be refused if slots moved. So a shard remembers these
-//! requests by kind: the command, the database and the prefixes of the keys.
+//! requests by kind. Those that fail have their own room, so that those that work never
+//! displace them.
 
-use crate::command::{CommandId, ids};
+use crate::command::{self, CommandId, ids};
+use crate::engine::core::servers::scripts::ScriptCall;
 use crate::engine::core::{Core, InFlight};
 use crate::ids::SessionId;
-use crate::lua::stray::Stray;
+use crate::lua::stray::{Reach, Stray};
 use crate::resp::Request;
-use codis_proto::link::v1::CrossSlot;
-use codis_state::placement::{self, stem};
+use ahash::AHashSet;
+use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
+use codis_state::placement::{self, Placement, fails, is_same_kind, pattern_of_kind, stem};
 
-/// How many kinds are remembered...
+/// How many kinds that work are remembered, and as many that fail...
 const KINDS_MAX: usize = 32;
 
-/// ...and how many of one command whose keys have the same prefix. A program with thousands of
-/// queues must leave room for others.
-const ALIKE_MAX: usize = 4;
+/// ...and how many of one command that work with the same prefix, or fail for the same client. A
+/// program with thousands of queues must leave room for others.
+const ALIKE_MAX: usize = 8;
+
+/// How many clients with the same failure are told apart, and the name for the others.
+const CLIENTS_MAX: usize = 4;
+const OTHER_CLIENTS: &str = "other clients";
 
 /// How much of a key is remembered, in bytes.
 const KEY_BYTES_MAX: usize = 256;
@@ -31,6 +38,8 @@ const BACKOFF_US: u64 = 1000;
 pub(crate) struct CrossSlots {
     kinds: Vec<CrossSlot>,
     backoff_until_us: u64,
+    /// A second, and the databases and scripts without checks that were recorded in it.
+    unchecked: (u32, AHashSet<(u16, Vec<u8>)>),
 }
 
 impl CrossSlots {
@@ -39,22 +48,38 @@ impl CrossSlots {
     }
 
     /// Adds a request and returns whether its kind was known.
-    fn add(&mut self, new: CrossSlot) -> bool {
-        let group = |kind: &CrossSlot| (kind.command.clone(), kind.database);
-        let is_same = |kind: &&mut CrossSlot| {
-            group(kind) == group(&new) && stem(&kind.keys) == stem(&new.keys)
+    fn add(&mut self, mut new: CrossSlot, placement: &Placement) -> bool {
+        let is_like = |kind: &CrossSlot, new: &CrossSlot| {
+            (&kind.command, kind.database, fails(kind)) == (&new.command, new.database, fails(new))
         };
-        if let Some(known) = self.kinds.iter_mut().find(is_same) {
-            placement::merge(known, &new);
+        let mut known = self.kinds.iter().position(|kind| is_same_kind(kind, &new));
+        if known.is_none() && fails(&new) {
+            let pattern = pattern_of_kind(&new);
+            let same = |kind: &&CrossSlot| is_like(kind, &new) && pattern_of_kind(kind) == pattern;
+            if self.kinds.iter().filter(same).count() >= CLIENTS_MAX {
+                new.client = OTHER_CLIENTS.to_owned();
+                known = self.kinds.iter().position(|kind| is_same_kind(kind, &new));
+            }
+        }
+        if let Some(place) = known {
+            placement::merge(&mut self.kinds[place], &new);
             return true;
         }
         let start = |kind: &CrossSlot| stem(&kind.keys[..kind.keys.len().min(1)]).to_vec();
-        let is_alike = |kind: &CrossSlot| group(kind) == group(&new) && start(kind) == start(&new);
-        let all = || self.kinds.iter().enumerate();
-        let alike = || all().filter(|(_, kind)| is_alike(kind));
-        let oldest = match (alike().count() >= ALIKE_MAX, self.kinds.len() >= KINDS_MAX) {
-            (true, _) => alike().min_by_key(|(_, kind)| kind.unix_ms),
-            (false, true) => all().min_by_key(|(_, kind)| kind.unix_ms),
+        let is_alike = |kind: &CrossSlot| match fails(&new) {
+            true => kind.client == new.client,
+            false => start(kind) == start(&new),
+        };
+        // A failure that has happened once may be one of many whose keys have nothing in common.
+        let worth = |(_, kind): &(usize, &CrossSlot)| {
+            let is_open = fails(kind) && !placement::is_cured(placement, kind);
+            (is_open, kind.refused + kind.strayed > 1, kind.unix_ms)
+        };
+        let all = || self.kinds.iter().enumerate().filter(|(_, kind)| fails(kind) == fails(&new));
+        let alike = || all().filter(|(_, kind)| is_like(kind, &new) && is_alike(kind));
+        let oldest = match (alike().count() >= ALIKE_MAX, all().count() >= KINDS_MAX) {
+            (true, _) => alike().min_by_key(worth),
+            (false, true) => all().min_by_key(worth),
             (false, false) => None,
         };
         match oldest.map(|(place, _)| place) {
@@ -109,18 +134,74 @@ impl Core {
         is_refused: bool,
     ) {
         let kind = self.kind_of(Some(session), (id, database), keys);
-        let is_known = self.cross_slots.add(CrossSlot { refused: is_refused.into(), ..kind });
+        let is_known = self.add_kind(CrossSlot { refused: is_refused.into(), ..kind });
         if is_known && !is_refused {
             self.cross_slots.backoff_until_us = self.now_us + BACKOFF_US;
         }
     }
 
-    /// Records that a script has used a key of another server, or was refused for it.
-    pub(crate) fn note_stray(&mut self, entry: &InFlight, stray: &Stray, is_refused: bool) {
-        let keys = [Some(&stray.first[..]), Some(&stray.name[..])];
-        let kind = self.kind_of(entry.session(), (entry.counted(), stray.database), keys);
-        let (refused, strayed) = (is_refused.into(), (!is_refused).into());
-        self.cross_slots.add(CrossSlot { refused, strayed, ..kind });
+    /// Records that a script has used a key of another server, or was refused for it. Returns what
+    /// helps.
+    pub(crate) fn note_stray(
+        &mut self,
+        entry: &InFlight,
+        stray: &Stray,
+        is_refused: bool,
+    ) -> String {
+        let placement = &self.routes.topology.placement;
+        // A script in a whole database finds its keys, so this one has come from another database.
+        let is_curable = stray.reach != Reach::Everything && !self.is_whole(stray.database);
+        let keys = [&stray.first[..], &stray.name[..]];
+        let advice = match is_curable {
+            true => command::advice(placement, stray.database, &keys),
+            false => "a script can use only one database: send this request outside of it".into(),
+        };
+        let keys = keys.map(|key| is_curable.then_some(key));
+        let mut kind = self.kind_of(entry.session(), (entry.counted(), stray.database), keys);
+        if !is_curable {
+            kind.command = ids::EVAL.command().name.to_owned();
+        } else if stray.reach == Reach::Tagged {
+            kind.set_doubt(ScriptDoubt::ListsUntagged);
+        }
+        self.add_kind(CrossSlot {
+            refused: is_refused.into(),
+            strayed: (!is_refused).into(),
+            ..kind
+        });
+        advice
+    }
+
+    /// Records a call of a script or a function that is not checked, at most once a second.
+    #[cold]
+    pub(crate) fn note_unchecked(
+        &mut self,
+        call: ScriptCall<'_>,
+        script: &[u8],
+        doubt: ScriptDoubt,
+    ) {
+        let ScriptCall { session, id, database, .. } = call;
+        if self.is_whole(database) {
+            return;
+        }
+        let (now, script) = (self.now_s(), &script[..script.len().min(KEY_BYTES_MAX)]);
+        let (second, noted) = &mut self.cross_slots.unchecked;
+        if std::mem::replace(second, now) != now {
+            noted.clear();
+        }
+        if noted.len() < KINDS_MAX && noted.insert((database, script.to_vec())) {
+            let kind = self.kind_of(Some(session), (id, database), [None, None]);
+            let (script, doubt) = (script.escape_ascii().to_string(), doubt.into());
+            self.add_kind(CrossSlot { strayed: 1, doubt, script, ..kind });
+        }
+    }
+
+    fn add_kind(&mut self, mut kind: CrossSlot) -> bool {
+        let placement = &self.routes.topology.placement;
+        // The key that has made it fail is not known. An empty one keeps it from looking cured.
+        if kind.refused > 0 && kind.keys.len() == 1 && placement::is_cured(placement, &kind) {
+            kind.keys.insert(0, Vec::new());
+        }
+        self.cross_slots.add(kind, placement)
     }
 
     fn kind_of(
@@ -151,34 +232,46 @@ impl Core {
 mod tests {
     use super::*;
 
-    fn kind(command: &str, keys: [&str; 2], refused: u64, unix_ms: u64) -> CrossSlot {
-        let keys = keys.map(|key| key.as_bytes().to_vec()).to_vec();
-        CrossSlot { command: command.into(), keys, refused, unix_ms, ..CrossSlot::default() }
+    fn add(all: &mut CrossSlots, client: &str, prefix: &str, refused: u64, unix_ms: u64) -> bool {
+        let keys = ["a", "b"].map(|end| format!("{prefix}:{end}").into_bytes()).to_vec();
+        let kind =
+            CrossSlot { client: client.into(), keys, refused, unix_ms, ..Default::default() };
+        all.add(kind, &Placement::default())
     }
 
-    #[test]
-    fn requests_of_one_kind_share_an_entry_with_the_latest_keys() {
-        let mut all = CrossSlots::default();
-        assert!(!all.add(kind("evalsha", ["q:mail:a", "q:mail:b"], 1, 1)));
-        assert!(all.add(kind("evalsha", ["q:mail:c", "q:mail:d"], 1, 2)));
-        assert!(!all.add(kind("rename", ["q:mail:c", "q:mail:d"], 0, 3)));
-        assert_eq!(all.all()[0], kind("evalsha", ["q:mail:c", "q:mail:d"], 2, 2));
+    /// A name without digits, which would make it an id.
+    fn name(number: u64) -> String {
+        number.to_string().bytes().map(|digit| char::from(digit - b'0' + b'm')).collect()
     }
 
     #[test]
     fn a_program_with_many_queues_leaves_room_for_others() {
         let mut all = CrossSlots::default();
-        all.add(kind("rename", ["my:a", "my:b"], 0, 0));
+        assert!(!add(&mut all, "", "my", 0, 0) && add(&mut all, "", "my", 0, 0));
         for queue in 0..1000 {
-            let key = |end: &str| format!("q:{queue}:{end}");
-            all.add(kind("evalsha", [&key("a"), &key("b")], 1, queue + 1));
+            add(&mut all, "", &format!("q:{}", name(queue)), 0, queue + 1);
         }
         assert_eq!(all.all().len(), 1 + ALIKE_MAX);
         for program in 0..1000 {
-            let key = |end: &str| format!("p{program}:{end}");
-            all.add(kind("evalsha", [&key("a"), &key("b")], 1, 2000 + program));
+            add(&mut all, "", &name(program), 0, 2000 + program);
         }
         assert_eq!(all.all().len(), KINDS_MAX);
         assert!(all.all().iter().all(|kind| kind.unix_ms >= 2000), "the oldest went first");
+    }
+
+    #[test]
+    fn a_refusal_outlasts_requests_that_work_and_many_refusals_of_other_programs() {
+        let mut all = CrossSlots::default();
+        add(&mut all, "shop", "my", 1, 0);
+        for number in 1..1000 {
+            add(&mut all, "shop", &name(number), 0, number);
+            add(&mut all, "forum", &name(number), 1, number);
+            add(&mut all, &name(number), "jobs", 1, number);
+        }
+        let refused = |pattern: &str| {
+            let kinds = all.all().iter().filter(|kind| pattern_of_kind(kind) == pattern);
+            kinds.map(|kind| kind.refused).sum::<u64>()
+        };
+        assert_eq!((refused("my:*"), refused("jobs:*")), (1, 999));
     }
 }

@@ -53,7 +53,9 @@ impl Core {
         let read_only = command::is_read_only(id);
         // SCRIPT LOAD reaches masters only, and this shard can load only scripts that it knows.
         let is_known = id != ids::EVALSHA_RO || self.scripts.has(request.arg(1));
-        let replicas_too = is_known && self.may_read_replicas(session, read_only);
+        // A search's cursor lives on one server.
+        let replicas_too =
+            is_known && !id.is_of_database() && self.may_read_replicas(session, read_only);
         match self.route(slot, lane, replicas_too) {
             Destination::To(backend) if runs_script(id) => self.send_script(call, backend),
             Destination::To(backend) => self.send(call, backend),

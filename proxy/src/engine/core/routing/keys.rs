@@ -77,7 +77,8 @@ impl Routes {
     /// The slot of all keys that a pattern names, if they share one.
     fn slot_of_pattern(&self, database: u16, pattern: &Pattern<'_>) -> Option<u16> {
         // A hash tag must be closed before the `*`, because an element may contain braces.
-        if hash_tag(pattern.prefix()).is_some() {
+        let is_whole = self.topology.placement.of_whole(database.into()).is_some();
+        if is_whole || hash_tag(pattern.prefix()).is_some() {
             return Some(self.slot(database, pattern.prefix()));
         }
         if pattern.keys.contains(&b'{') {
@@ -101,6 +102,32 @@ impl Core {
         })
     }
 
+    /// Whether a rule keeps all keys of a database in one slot.
+    pub(crate) fn is_whole(&self, database: u16) -> bool {
+        self.routes.topology.placement.of_whole(database.into()).is_some()
+    }
+
+    /// The form of a learned command for a database. A module's command that needs all keys on one
+    /// server can run in a whole database. The error is how the request was handled instead.
+    pub(crate) fn learned_in(
+        &mut self,
+        session: SessionId,
+        id: CommandId,
+        database: u16,
+    ) -> Result<CommandId, Flow> {
+        let Some(own) = command::in_whole_database(id) else { return Ok(id) };
+        if self.is_whole(database) {
+            return Ok(own);
+        }
+        let Some(text) = self.refusal(id) else { return Ok(id) };
+        self.note_cross_slot(session, (id, database), [None, None], true);
+        let text = format!(
+            "{text}; keep the database on one server: codis-admin placement add --db {database} \
+             --whole"
+        );
+        Err(self.reject(session, id, &text))
+    }
+
     /// Finds the keys of a request and returns their slots. At least one key is required. The error
     /// is how the request was handled instead.
     pub(crate) fn find_keys(
@@ -117,7 +144,7 @@ impl Core {
             return Err(self.reject(session, id, &error.to_string()));
         }
         if keys.is_empty() {
-            if runs_script(id) {
+            if runs_script(id) || id.is_of_database() {
                 return Err(self.run_keyless(call));
             }
             let name = id.command().name;
@@ -164,7 +191,11 @@ impl Core {
         why: Option<&str>,
     ) -> Flow {
         self.note_cross_slot(session, (command, database), keys, true);
-        self.reject(session, id, &command::crossslot(database, keys, why))
+        self.reject(
+            session,
+            id,
+            &command::crossslot(&self.routes.topology.placement, database, keys, why),
+        )
     }
 
     /// Refuses a request because this MOVE would take its key to another server, and records that.

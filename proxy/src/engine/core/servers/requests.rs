@@ -192,6 +192,11 @@ impl Core {
         unknown.map(|backend| self.wait_for(session, backend))
     }
 
+    /// Whether the client has sent nothing after this request yet.
+    pub(crate) fn ends_input(&self, request: &Request<'_>) -> bool {
+        request.bytes.as_ptr_range().end.addr() == self.input_end
+    }
+
     /// Whether a backend has reached its limit of pending requests.
     #[inline]
     pub(crate) fn is_full(&self, backend: BackendId) -> bool {

@@ -4,7 +4,6 @@
 use crate::command::ids;
 use crate::engine::core::{Core, Flags, Lane, Role, Session, State};
 use crate::ids::{BackendId, SessionId};
-use crate::resp::Protocol;
 use crate::slots::SlotSet;
 
 /// What routing needs to know about a session that uses tracking.
@@ -13,8 +12,6 @@ pub(crate) struct Tracked {
     session: SessionId,
     /// The request that turns tracking on with the session's options.
     pub(crate) greeting: Vec<u8>,
-    /// Another client gets its invalidations.
-    pub(crate) is_redirected: bool,
     /// Only reads after CLIENT CACHING YES are tracked.
     pub(crate) is_optin: bool,
     /// At most one per server.
@@ -34,7 +31,6 @@ impl Tracked {
         Self {
             session,
             greeting: Vec::new(),
-            is_redirected: false,
             is_optin: false,
             connections: Vec::new(),
             slots: SlotSet::default(),
@@ -48,9 +44,8 @@ impl Session {
     /// The session's id, if its requests go to connections that track keys for it.
     #[inline]
     pub(crate) fn tracker(&self) -> Option<SessionId> {
-        let tracked = self.tracked.as_ref()?;
-        // In RESP2 nothing could be pushed to the session itself.
-        (self.protocol == Protocol::Resp3 || tracked.is_redirected).then_some(tracked.session)
+        // Also in RESP2 without REDIRECT, because the session may change that later.
+        Some(self.tracked.as_ref()?.session)
     }
 
     /// Push messages may arrive before the reply to this request is complete, although it was read

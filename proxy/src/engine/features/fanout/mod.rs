@@ -12,7 +12,7 @@
 //! - [`scan`] iterates over the groups. Its [`cursor`] stays valid while slots move ([`history`]).
 //! - [`keys`] counts keys, lists them, and picks random ones.
 //! - [`flush`] removes all keys except those of the metadata group.
-//! - [`scripts`] keeps the scripts of all masters the same.
+//! - [`scripts`] keeps the scripts of all masters the same, and [`libraries`] shows functions.
 //! - [`acks`] waits for replicas: for WAIT ([`wait`]), and for the replies that [`writes`] holds.
 //! - [`one`] sends a command to one named server.
 //! - [`memory`] adds up MEMORY STATS.
@@ -23,6 +23,7 @@ mod cursor;
 mod flush;
 mod history;
 mod keys;
+mod libraries;
 mod memory;
 mod merge;
 mod one;
@@ -33,7 +34,7 @@ mod wait;
 mod writes;
 
 use crate::clients::CutReason;
-use crate::command::{CommandId, FanOut};
+use crate::command::{CommandId, FanOut, ids};
 use crate::engine::core::connections::backend::Refusal;
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::routing::forward::Master;
@@ -104,6 +105,8 @@ enum Work {
     Draw(Draw),
     ScriptLoad(Vec<u8>),
     ScriptFlush,
+    Libraries,
+    LibraryLoad,
     /// With the reply, if the flush has run in a transaction.
     FlushAll(Option<Vec<u8>>),
     Saving(flush::Saving),
@@ -213,6 +216,11 @@ impl FanOuts {
             }
             FanOut::Kill => self.ask_controllers(core, call, Rule::Kill),
             FanOut::Running => self.ask_controllers(core, call, Rule::Running),
+            FanOut::Alike if matches!(id, ids::FUNCTION_LOAD | ids::FUNCTION_RESTORE) => {
+                let checked = core.with_library_checks(id, request);
+                let request = checked.as_deref().unwrap_or(request.bytes);
+                self.ask_all(core, session, id, Work::LibraryLoad, &[request])
+            }
             FanOut::Alike => {
                 self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[request.bytes])
             }
@@ -242,6 +250,9 @@ impl FanOuts {
                 self.ask_all(core, session, id, Work::Merge(Rule::Most), &[request.bytes])
             }
             FanOut::Memory => self.memory_stats(core, call),
+            FanOut::First if matches!(id, ids::FUNCTION_LIST | ids::FUNCTION_DUMP) => {
+                self.ask_for_libraries(core, call)
+            }
             FanOut::First => ask_first(core, call),
             FanOut::Single => ask_single(core, call),
             FanOut::Acks => self.wait_for_acks(core, call),
@@ -411,6 +422,8 @@ impl FanOuts {
                 let saving = std::mem::take(saving);
                 return self.on_saved(core, index, saving, &parts);
             }
+            Work::Libraries => libraries::without_checks(fan.command, &parts[0].reply),
+            Work::LibraryLoad => libraries::on_loaded(core, Rule::Alike.merge(&parts, protocol)),
             Work::Shared(reply) => std::mem::take(reply),
             Work::ScriptExists(names) => {
                 let names = std::mem::take(names);

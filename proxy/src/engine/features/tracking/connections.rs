@@ -101,7 +101,10 @@ impl Trackers {
     pub(crate) fn on_tracker_push(&self, core: &mut Core, backend: BackendId, push: &[u8]) {
         let Some(session) = core.backends[backend].lease.lessee else { return };
         let redirects = self.tracking(session).is_some_and(|t| t.redirect().is_some());
-        if let Some(push) = without_reserved(push).filter(|_| !redirects) {
+        let in_resp3 = core.sessions.get(session).is_some_and(|it| it.protocol == Protocol::Resp3);
+        // Keys may have been on their way when the session began to redirect.
+        let is_wanted = in_resp3 && (!redirects || push.starts_with(super::redirect::HEAD));
+        if let Some(push) = without_reserved(push).filter(|_| is_wanted) {
             core.push_invalidation(session, &push);
         }
     }
@@ -135,14 +138,8 @@ impl Trackers {
 
     /// The part of the audit about sessions that use tracking.
     pub(crate) fn audit(&self, core: &Core) -> Result<(), String> {
-        for (session, tracking) in &self.sessions {
-            let Some(tracked) = core.tracked(*session) else {
-                return Err(format!("session {session} is listed as tracking but does not track"));
-            };
-            let resp3 = core.sessions[*session].protocol == Protocol::Resp3;
-            if !resp3 && tracking.redirect().is_none() && !tracked.connections.is_empty() {
-                return Err(format!("session {session} has connections that it does not use"));
-            }
+        if let Some(session) = self.sessions.keys().find(|it| core.tracked(**it).is_none()) {
+            return Err(format!("session {session} is listed as tracking but does not track"));
         }
         match lost_trackers(core).next() {
             Some(backend) => Err(format!("backend {backend} tracks for no session")),

@@ -1,7 +1,7 @@
 //! Client-side caching: CLIENT TRACKING and related commands.
 //!
 //! The servers do the tracking. A session that uses tracking has its own connection to each master
-//! that it reads from. The connection is in RESP3, with CLIENT TRACKING set to the session's
+//! that it reads from. The connection has the session's protocol, and CLIENT TRACKING with its
 //! options ([`connections`]). The session's requests go there, and the server's push messages go to
 //! the session. So the options have exactly the same effect as on a server. In RESP2, tracking
 //! without REDIRECT is accepted and sends nothing, as in Redis. With REDIRECT, another client gets
@@ -16,9 +16,9 @@ mod connections;
 mod invalidation;
 mod options;
 mod redirect;
-use crate::command::{CommandId, Local};
+use crate::command::{CommandId, Local, ids};
 use crate::engine::core::servers::tracked::Tracked;
-use crate::engine::core::{Call, Core, Flags, Flow, Stall};
+use crate::engine::core::{Call, Core, Flags, Flow, Stall, State};
 use crate::engine::features::tracking::connections::may_open_connections;
 use crate::ids::SessionId;
 use crate::resp::{Protocol, Request, encode, write};
@@ -129,6 +129,13 @@ impl Trackers {
                 Some(false) => return core.reject(session, id, NO_CLIENT),
                 Some(true) => {}
             }
+            // The connections that track its keys stay, so they need their receivers first.
+            if self.tracking(session).is_some_and(|tracking| tracking.redirect().is_none())
+                && let Some(receiver) = self.missing_receiver(core, session, client)
+                && core.backends[receiver].takes_requests()
+            {
+                return core.wait_for(session, receiver);
+            }
         }
         match asked {
             None => self.end_tracking(core, session),
@@ -154,15 +161,20 @@ impl Trackers {
             // The connection that watches keys does not track those that EXEC reads.
             core.sessions[session].break_watch();
         }
-        let is_redirected = options.redirect.is_some();
+        let is_changed = before == Some(options.redirect)
+            || before == Some(None)
+                && options
+                    .redirect
+                    .is_some_and(|it| self.missing_receiver(core, session, it).is_none());
         let target = &mut core.sessions[session];
         let tracked =
             target.tracked.get_or_insert_with(|| Box::new(Tracked::new(session, target.next)));
         tracked.greeting = options.request(None);
-        (tracked.is_redirected, tracked.is_optin) = (is_redirected, options.optin);
+        tracked.is_optin = options.optin;
         target.choose_row();
-        let is_changed = before == Some(options.redirect);
-        let tracking = Tracking { opening: options.bcast, is_changed, options, broken: false };
+        // Until the servers have the new options, they may push keys to the session itself.
+        let opening = options.bcast || is_changed && before != Some(options.redirect);
+        let tracking = Tracking { opening, is_changed, options, broken: false };
         self.sessions.insert(session, tracking);
         match before {
             None => {}
@@ -206,14 +218,17 @@ impl Trackers {
 
     /// Continues after HELLO has named a protocol. `before` is the one that the session spoke.
     pub(crate) fn on_protocol(&mut self, core: &mut Core, session: SessionId, before: Protocol) {
-        let Some(tracking) = self.tracking(session) else { return };
         let protocol = core.sessions[session].protocol;
-        match tracking.redirect() {
-            Some(_) if protocol != before => self.renew_trackers(core, session),
-            None if protocol == Protocol::Resp2 => core.close_trackers(session),
-            _ => {}
+        let Some(tracked) = core.tracked(session).filter(|_| protocol != before) else { return };
+        let version: &[u8] = if protocol == Protocol::Resp3 { b"3" } else { b"2" };
+        // The servers know what the session has read only by these connections.
+        for backend in tracked.connections.clone() {
+            let Some(target) = core.backends.get_mut(backend) else { continue };
+            target.protocol = protocol;
+            if matches!(target.state, State::Ready | State::Handshake(_)) {
+                core.push_swallowed(backend, ids::HELLO, &[b"HELLO", version]);
+            }
         }
-        self.open_for_bcast(core, session);
     }
 
     /// Reconnects the session's tracking connections and invalidates what was read on the old ones.

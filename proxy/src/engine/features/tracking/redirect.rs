@@ -20,7 +20,7 @@ use crate::resp::{Protocol, write};
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// What precedes the keys in a server's push message.
-const HEAD: &[u8] = b">2\r\n$10\r\ninvalidate\r\n";
+pub(super) const HEAD: &[u8] = b">2\r\n$10\r\ninvalidate\r\n";
 
 /// Sent instead of keys to invalidate all keys.
 const ALL_KEYS: &[u8] = b"_\r\n";
@@ -134,6 +134,28 @@ impl Trackers {
         core.routes.servers[usize::from(server)].dedicated.all.insert(backend);
         self.receivers.push(Receiver { client, backend, is_elsewhere: false });
         backend
+    }
+
+    /// A receiver that the session's connections need to redirect to a client, and that is not
+    /// ready. All of them are opened.
+    pub(super) fn missing_receiver(
+        &mut self,
+        core: &mut Core,
+        session: SessionId,
+        client: u64,
+    ) -> Option<BackendId> {
+        let mut missing = None;
+        for backend in core.tracked(session)?.connections.clone() {
+            let is_open = core.backends.get(backend).is_some_and(|tracker| tracker.asked);
+            let Some(server) = is_open.then(|| core.server_of(backend)).flatten() else { continue };
+            let receiver = self.receiver(core, server, client);
+            if core.backends[receiver].state == State::Idle {
+                core.connect(receiver);
+            }
+            missing =
+                missing.or((core.backends[receiver].state != State::Ready).then_some(receiver));
+        }
+        missing
     }
 
     /// The client id at its server of the receiver that a tracking connection redirects to, if the

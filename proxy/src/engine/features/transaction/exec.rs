@@ -115,7 +115,7 @@ impl Transactions {
             }
             None => None,
         };
-        if transaction.runs_script() && must_wait_for_script(core, &transaction) {
+        if transaction.runs_script() && must_wait_for_script(core, session, &transaction) {
             core.wait_for_script(session, id);
             return self.offer_exec_again(core, session, transaction);
         }
@@ -230,7 +230,7 @@ impl Transactions {
         transaction: Transaction,
     ) {
         let database = core.sessions[session].database;
-        let mut scripts = QueuedScripts::prepare(core, backend, &transaction, |_| true);
+        let mut scripts = QueuedScripts::prepare(core, (session, backend), &transaction, |_| true);
         core.push_caching(session, backend);
         core.ask(backend, ids::MULTI, Kind::Swallow, MULTI);
         let mut start = 0;

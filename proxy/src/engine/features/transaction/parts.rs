@@ -162,7 +162,7 @@ impl Transactions {
         };
         for (place, (part, share)) in parts.iter().zip(&shares).enumerate() {
             let is_own = |request| matches!(runners[request], Runner::One(part) if part == place);
-            let scripts = QueuedScripts::prepare(core, part.lease, &transaction, is_own);
+            let scripts = QueuedScripts::prepare(core, (session, part.lease), &transaction, is_own);
             queue_share(core, session, part.lease, share, scripts);
         }
         if core.notes_cross_slots() {

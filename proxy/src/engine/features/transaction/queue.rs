@@ -104,7 +104,7 @@ impl Transactions {
         if args().any(is_reserved) {
             return core.refuse_reserved(session, id);
         }
-        if keys.is_empty() && !runs_script(id) {
+        if keys.is_empty() && !runs_script(id) && !id.is_of_database() {
             return self.queue_after(core, call);
         }
         let held = request.bytes.len();
@@ -130,7 +130,7 @@ impl Transactions {
         let bytes = match what {
             _ if acts => None,
             FanOut::FlushDb | FanOut::FlushAll => flush_request(database, what, request),
-            _ => Some(request.bytes.to_vec()),
+            _ => core.with_library_checks(id, request).or_else(|| Some(request.bytes.to_vec())),
         };
         let Some(bytes) = bytes else {
             if acts && let Some(transaction) = self.open.get_mut(&session) {
@@ -172,7 +172,16 @@ impl Transactions {
 /// added since it was queued.
 pub(super) fn refusal_of_queue(core: &Core, transaction: &Transaction) -> Option<String> {
     let mut for_all = transaction.commands().filter(|command| concerns_all(*command));
-    for_all.find_map(|command| core.refusal(command))
+    let mut refusal = for_all.find_map(|command| core.refusal(command));
+    if transaction.commands().any(CommandId::is_of_database) {
+        transaction.each(|item| match item {
+            Item::Request(id, _, database) if id.is_of_database() && !core.is_whole(database) => {
+                refusal = Some(format!("database {database} is no longer on one server"));
+            }
+            _ => {}
+        });
+    }
+    refusal
 }
 
 /// Refuses EXEC if a pattern of a queued SORT may name keys of other servers. The elements are

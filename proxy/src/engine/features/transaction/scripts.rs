@@ -1,9 +1,10 @@
 //! The scripts of a transaction; see [`crate::engine::core::servers::scripts`].
 
-use super::{Item, Transaction, slots_of_queued};
+use super::{Item, Queued, Transaction, slots_of_queued};
 use crate::command::CommandId;
+use crate::engine::core::servers::scripts::{Company, ScriptCall};
 use crate::engine::core::{Core, runs_script};
-use crate::ids::BackendId;
+use crate::ids::{BackendId, SessionId};
 use std::collections::VecDeque;
 
 /// For each call of a script that one server gets: the request to send in its place, if any.
@@ -14,7 +15,7 @@ impl QueuedScripts {
     /// index among those for servers runs there.
     pub(super) fn prepare(
         core: &mut Core,
-        backend: BackendId,
+        (session, backend): (SessionId, BackendId),
         transaction: &Transaction,
         is_own: impl Fn(usize) -> bool,
     ) -> Self {
@@ -23,7 +24,9 @@ impl QueuedScripts {
             transaction.each(|item| {
                 let Item::Request(id, request, database) = item else { return };
                 if runs_script(id) && is_own(index) {
-                    calls.push_back(core.prepare_script(backend, id, request, database));
+                    let call = ScriptCall { session, id, request, database };
+                    let replacement = core.prepare_script(backend, call, Company::Transaction);
+                    calls.push_back(replacement.map(|it| it.bytes));
                 }
                 index += 1;
             });
@@ -42,7 +45,17 @@ impl QueuedScripts {
 }
 
 /// See [`Core::script_must_wait`].
-pub(super) fn must_wait_for_script(core: &mut Core, transaction: &Transaction) -> bool {
+pub(super) fn must_wait_for_script(
+    core: &mut Core,
+    session: SessionId,
+    transaction: &Transaction,
+) -> bool {
+    // SCRIPT LOAD runs after the servers have answered, which is too late for calls behind it.
+    for queued in &transaction.queue {
+        if let Queued::After(bytes) = queued {
+            core.remember_if_loaded(bytes);
+        }
+    }
     let mut waits = false;
     transaction.each(|item| match item {
         Item::Request(id, request, database) if runs_script(id) && !waits => {
@@ -50,7 +63,7 @@ pub(super) fn must_wait_for_script(core: &mut Core, transaction: &Transaction) -
             let slot = slots_of_queued(core, database, id, request).iter().next();
             let group = slot.and_then(|slot| topology.slots[usize::from(slot)].state.group());
             let group = group.map_or(0, |group| topology.group(group).id);
-            waits = core.script_must_wait(group, id, request);
+            waits = core.script_must_wait(group, ScriptCall { session, id, request, database });
         }
         _ => {}
     });

@@ -30,7 +30,7 @@ pub(super) struct Slot {
     pub(super) group: u32,
     /// The weight of the slot: 1, its bytes or its keys.
     pub(super) weight: u64,
-    /// The slot is moving already, so the plan leaves it alone.
+    /// The plan leaves the slot alone, because it is moving already or cannot move.
     pub(super) moves: bool,
 }
 

@@ -2,34 +2,51 @@
 //!
 //! That is done only if `script_keys` asks for it and there are several groups.
 
-use super::{digest, with_request};
+use super::{ScriptCall, digest, replaced};
 use crate::command::{CommandId, ids};
+use crate::engine::core::Core;
+use crate::engine::core::routing::forward::FIRST_ARGUMENT;
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
-use crate::engine::core::{Core, Flow, NoRoute};
-use crate::ids::{BackendId, SessionId};
-use crate::lua::{self, SlotBits};
-use crate::resp::{Request, write};
+use crate::lua::context::{Context, SlotBits};
+use crate::lua::library::TWIN;
+use crate::lua::{Analysis, Marked, original_of_chunk};
+use crate::resp::Request;
+use crate::resp::request::strict_integer;
 use crate::slots::SlotSet;
 use crate::topology::{GroupIndex, ScriptKeys, SlotState, Topology};
 use ahash::AHashMap;
+use codis_proto::link::v1::ScriptDoubt;
 use codis_service::hex::hex;
+use codis_state::placement::{Neighbours, Placement};
 use codis_state::scripts::{BYTES_MAX, Digest, SCRIPTS_MAX};
 use sha1::{Digest as _, Sha1};
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The digest that is sent for an unknown script, so that the server replies NOSCRIPT.
-const OF_NO_SCRIPT: Digest = [0; 20];
+/// How many calls of a text run in a loader, before servers get it as a script.
+const LOADER_CALLS: u32 = 8;
 
-/// A script with checks.
+/// The most that the checks and the rules add to a script, in bytes.
+const CHECKS_BYTES_MAX: usize = 128 << 10;
+
+/// A script with checks, or a loader.
 #[derive(Debug)]
 pub(super) struct Checked {
-    body: Arc<[u8]>,
-    digest: Digest,
+    pub(super) body: Arc<[u8]>,
+    pub(super) digest: Digest,
     /// The same in hexadecimal digits.
-    name: String,
-    /// The digest of the client's script.
-    pub(super) original: Digest,
+    pub(super) name: String,
+    /// The digest of the client's script; `None` for a loader.
+    pub(super) original: Option<Digest>,
+}
+
+/// A client's script.
+#[derive(Debug)]
+struct Known {
+    analysis: Analysis,
+    loader_calls: Cell<u32>,
+    checked: OnceCell<Rc<Checked>>,
 }
 
 /// What scripts need to know about a group.
@@ -43,28 +60,30 @@ struct Home {
 /// The scripts with checks of a shard. All of it is made again when it is needed.
 #[derive(Debug, Default)]
 pub(super) struct Checks {
-    /// The topology that `homes` and `of_original` are for.
+    /// The topology that `homes`, `known` and `loaders` are for.
     topology: Option<Arc<Topology>>,
     /// By the number of the group.
     homes: AHashMap<u32, Home>,
-    /// By the digest of the client's script; `None` if that needs no checks.
-    of_original: AHashMap<Digest, Option<Rc<Checked>>>,
+    /// By their digests.
+    known: AHashMap<Digest, Rc<Known>>,
+    known_bytes: usize,
+    /// By their first lines.
+    loaders: AHashMap<Vec<u8>, Rc<Checked>>,
     /// By their own digests. Those for earlier placement rules stay, as calls may be in flight.
     sent: AHashMap<Digest, Rc<Checked>>,
-    bytes: usize,
+    sent_bytes: usize,
+}
+
+/// What a server runs in place of a client's script.
+pub(super) struct Substitute {
+    pub(super) checked: Rc<Checked>,
+    /// The arguments that follow those of the client.
+    pub(super) more: Vec<Vec<u8>>,
 }
 
 impl Checks {
-    pub(super) fn sent(&self, digest: &Digest) -> Option<&Checked> {
-        self.sent.get(digest).map(Rc::as_ref)
-    }
-
-    pub(super) fn body(&self, digest: &Digest) -> Option<&Arc<[u8]>> {
-        self.sent(digest).map(|checked| &checked.body)
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.sent.is_empty()
+    pub(super) fn sent(&self, digest: &Digest) -> Option<&Rc<Checked>> {
+        self.sent.get(digest)
     }
 
     fn follow(&mut self, topology: &Arc<Topology>) {
@@ -73,12 +92,13 @@ impl Checks {
         }
         let known = self.topology.replace(Arc::clone(topology));
         if known.is_some_and(|known| known.placement != topology.placement) {
-            self.of_original.clear();
+            (self.known, self.known_bytes, self.loaders) = Default::default();
         }
         self.homes.clear();
     }
 
-    fn home(&mut self, topology: &Topology, group: u32) -> &Home {
+    fn home(&mut self, topology: &Arc<Topology>, group: u32) -> &Home {
+        self.follow(topology);
         self.homes.entry(group).or_insert_with(|| {
             let is_own = |index: GroupIndex| topology.group(index).id == group;
             let own = || {
@@ -92,39 +112,74 @@ impl Checks {
         })
     }
 
-    /// The script with checks for a client's script, if it needs any.
-    fn of(&mut self, topology: &Topology, original: Digest, body: &[u8]) -> Option<Rc<Checked>> {
-        if let Some(known) = self.of_original.get(&original) {
-            return known.clone();
+    /// What is known about a client's script. It has no `body` if that is too large to keep.
+    fn of(&mut self, original: Digest, body: Option<&[u8]>) -> Rc<Known> {
+        if let Some(known) = self.known.get(&original) {
+            return Rc::clone(known);
         }
-        if self.of_original.len().max(self.sent.len()) >= 2 * SCRIPTS_MAX || self.bytes > BYTES_MAX
-        {
-            (self.of_original, self.sent, self.bytes) = Default::default();
+        if self.known.len() >= 2 * SCRIPTS_MAX || self.known_bytes > BYTES_MAX {
+            (self.known, self.known_bytes) = Default::default();
         }
-        let fits = |body: &[u8]| body.len() < APART_BYTES_MIN;
-        let body = fits(body).then(|| lua::with_checks(body, &topology.placement)).flatten();
-        let checked = body.filter(|body| fits(body)).map(|body| {
-            let digest: Digest = Sha1::digest(&body).into();
-            self.bytes += body.len();
-            let checked = Checked { body: body.into(), digest, name: hex(&digest), original };
-            let checked = Rc::new(checked);
-            self.sent.insert(digest, Rc::clone(&checked));
-            checked
-        });
-        self.of_original.insert(original, checked.clone());
-        checked
+        let len = |analysis: &Analysis| analysis.marked.as_ref().map_or(0, Marked::len);
+        let analysis = body.filter(|body| body.len() < APART_BYTES_MIN).map(Analysis::of);
+        let analysis = analysis.filter(|it| len(it) + CHECKS_BYTES_MAX < APART_BYTES_MIN);
+        let analysis = analysis.unwrap_or_else(|| Analysis::unchecked(ScriptDoubt::TooLarge));
+        self.known_bytes += len(&analysis);
+        let known = Known { analysis, loader_calls: Cell::new(0), checked: OnceCell::new() };
+        Rc::clone(self.known.entry(original).or_insert(Rc::new(known)))
+    }
+
+    fn add(&mut self, body: Vec<u8>, original: Option<Digest>) -> Rc<Checked> {
+        if self.sent.len() >= 2 * SCRIPTS_MAX || self.sent_bytes > BYTES_MAX {
+            *self = Self::default();
+        }
+        let digest: Digest = Sha1::digest(&body).into();
+        self.sent_bytes += body.len();
+        let checked = Checked { body: body.into(), digest, name: hex(&digest), original };
+        Rc::clone(self.sent.entry(digest).or_insert(Rc::new(checked)))
+    }
+
+    fn loader(&mut self, marked: &Marked, placement: &Placement) -> Rc<Checked> {
+        if let Some(loader) = self.loaders.get(marked.shebang()) {
+            return Rc::clone(loader);
+        }
+        let loader = self.add(marked.loader(placement), None);
+        Rc::clone(self.loaders.entry(marked.shebang().to_vec()).or_insert(loader))
+    }
+
+    /// The digest of the client's script, and how many arguments were added, if a request calls a
+    /// script with checks.
+    pub(super) fn original_of(&self, sent: &Request<'_>) -> Option<(Digest, usize)> {
+        let script = (sent.len() > 3).then(|| sent.arg(1))?;
+        let own = digest(script).unwrap_or_else(|| Sha1::digest(script).into());
+        match self.sent(&own)?.original {
+            Some(original) => Some((original, 1)),
+            None => Some((digest(original_of_chunk(sent.arg(sent.len() - 2))?)?, 2)),
+        }
     }
 }
 
-/// A request with another argument 1, without its last `less` arguments, and with one `more`.
-fn replaced(request: &Request<'_>, script: &[u8], less: usize, more: Option<&[u8]>) -> Vec<u8> {
-    let mut out = Vec::with_capacity(request.bytes.len() + script.len() + 160);
-    write::array(&mut out, request.len() - less + usize::from(more.is_some()));
-    write::bulk(&mut out, request.arg(0));
-    write::bulk(&mut out, script);
-    out.extend_from_slice(request.raw(2, request.len() - less - 2));
-    more.into_iter().for_each(|more| write::bulk(&mut out, more));
-    out
+/// The key that has decided the slot of a call, and the others that are in it.
+fn neighbours<'a>(
+    placement: &Placement,
+    ScriptCall { request, database, .. }: ScriptCall<'a>,
+) -> (Option<&'a [u8]>, Option<Neighbours<'a>>) {
+    let is_keyless = request.arg(2) == b"0";
+    if is_keyless && placement.of_database(database.into()).is_some() {
+        return (None, placement.neighbours(database.into(), b""));
+    }
+    let key = (request.len() > FIRST_ARGUMENT).then(|| request.arg(FIRST_ARGUMENT));
+    (key, key.and_then(|key| placement.neighbours(database.into(), key)))
+}
+
+/// Whether the arguments of a call show that it uses no key of another slot.
+fn stays_in_slot(marked: &Marked, placement: &Placement, call: ScriptCall<'_>) -> bool {
+    let (_, Some(neighbours)) = neighbours(placement, call) else { return false };
+    let request = call.request;
+    let words: Vec<&[u8]> = (FIRST_ARGUMENT..request.len()).map(|it| request.arg(it)).collect();
+    let keys = strict_integer(request.arg(2)).and_then(|count| usize::try_from(count).ok());
+    let words = keys.and_then(|keys| words.split_at_checked(keys));
+    words.is_some_and(|words| marked.stays_among(neighbours, words))
 }
 
 impl Core {
@@ -141,90 +196,94 @@ impl Core {
             && digest(name).is_some_and(|digest| self.scripts.library.get(&digest).is_none())
     }
 
-    fn with_checks(
-        &mut self,
-        request: &Request<'_>,
-        id: CommandId,
-        digest: Digest,
-    ) -> Option<Rc<Checked>> {
-        let (scripts, topology) = (&mut self.scripts, &self.routes.topology);
-        let body = match id {
-            ids::EVAL | ids::EVAL_RO => request.arg(1),
-            _ => scripts.library.get(&digest)?.body.as_deref()?,
-        };
-        scripts.checks.follow(topology);
-        scripts.checks.of(topology, digest, body)
+    /// Whether a group hands keys over, which a call with checks might use.
+    pub(super) fn gives_keys(&mut self, group: u32) -> bool {
+        self.scripts.checks.home(&self.routes.topology, group).gives_keys
     }
 
-    /// Whether a call of a script on a server of this group has to wait: because it may use keys
-    /// that are being handed over, or because the scripts of other proxies have not arrived yet.
-    pub(crate) fn script_must_wait(
+    fn known_script(&mut self, call: ScriptCall<'_>, digest: Digest) -> Option<Rc<Known>> {
+        let scripts = &mut self.scripts;
+        let body = match call.id {
+            ids::EVAL | ids::EVAL_RO => Some(call.request.arg(1)),
+            _ => scripts.library.get(&digest)?.body.as_deref(),
+        };
+        scripts.checks.follow(&self.routes.topology);
+        Some(scripts.checks.of(digest, body))
+    }
+
+    /// Whether a call of the script with this digest gets checks.
+    pub(super) fn gets_checks(&mut self, call: ScriptCall<'_>, digest: Digest) -> bool {
+        let known = self.known_script(call, digest);
+        let marked = known.as_ref().and_then(|known| known.analysis.marked.as_ref());
+        marked.is_some_and(|it| !stays_in_slot(it, &self.routes.topology.placement, call))
+    }
+
+    /// The context of a call on a server of this group, as `write` spells it.
+    pub(super) fn context(
         &mut self,
         group: u32,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> bool {
-        if self.routes.topology.rules.script_keys == ScriptKeys::Off {
-            return false;
-        }
-        let is_by_digest = matches!(id, ids::EVALSHA | ids::EVALSHA_RO);
-        if is_by_digest && !self.scripts.is_complete && !self.scripts.has(request.arg(1)) {
-            return true;
-        }
-        self.scripts.checks.follow(&self.routes.topology);
-        self.script_keys() != ScriptKeys::Off
-            && self.scripts.checks.home(&self.routes.topology, group).gives_keys
-            && self
-                .called_script(id, request)
-                .is_some_and(|digest| self.with_checks(request, id, digest).is_some())
+        call: ScriptCall<'_>,
+        write: impl FnOnce(&Context<'_>, &Placement) -> Vec<u8>,
+    ) -> Vec<u8> {
+        let refuses = self.script_keys() == ScriptKeys::Refuse;
+        let topology = &self.routes.topology;
+        let slots = &self.scripts.checks.home(topology, group).slots;
+        let (key, neighbours) = neighbours(&topology.placement, call);
+        let context = Context { slots, refuses, database: call.database, key, neighbours };
+        write(&context, &topology.placement)
     }
 
-    /// Makes a session wait after [`Core::script_must_wait`].
-    pub(crate) fn wait_for_script(&mut self, session: SessionId, id: CommandId) -> Flow {
-        self.no_route(session, id, 0, NoRoute::Parked)
-    }
-
-    /// The digest and the request to send in place of a client's call, if it is to be checked.
-    pub(super) fn checked_call(
+    /// What to run in place of the script with this digest; `None` if the call needs no checks.
+    /// Reports a script that cannot be checked.
+    pub(super) fn substitute(
         &mut self,
-        backend: BackendId,
-        (id, request, database): (CommandId, &Request<'_>, u16),
-        digest: Digest,
-    ) -> Option<(Digest, Vec<u8>)> {
-        let refuses = match self.script_keys() {
-            ScriptKeys::Off => return None,
-            mode => mode == ScriptKeys::Refuse,
-        };
-        if refuses && self.scripts.library.get(&digest).is_none() {
-            return Some((OF_NO_SCRIPT, replaced(request, hex(&OF_NO_SCRIPT).as_bytes(), 0, None)));
+        group: u32,
+        call: ScriptCall<'_>,
+        (digest, may_use_loader): (Digest, bool),
+    ) -> Option<Substitute> {
+        let known = self.known_script(call, digest)?;
+        if known.analysis.doubt != ScriptDoubt::None {
+            self.note_unchecked(call, hex(&digest).as_bytes(), known.analysis.doubt);
         }
-        let checked = self.with_checks(request, id, digest)?;
-        let home = self.scripts.checks.home(&self.routes.topology, self.backends[backend].group);
-        let first_key = (request.len() > 3 && request.arg(2) != b"0").then(|| request.arg(3));
-        let placement = &self.routes.topology.placement;
-        let shared = first_key.and_then(|key| placement.shared_prefix(database.into(), key));
-        let last = lua::last_argument(&home.slots, refuses, shared, database);
-        let script = match id {
-            ids::EVAL | ids::EVAL_RO => &checked.body,
-            _ => checked.name.as_bytes(),
-        };
-        Some((checked.digest, replaced(request, script, 0, Some(&last))))
-    }
-
-    /// The client's request, if the one at the start of `sent` calls a script with checks.
-    pub(crate) fn without_checks(&self, id: CommandId, sent: &[u8]) -> Option<Vec<u8>> {
-        if !super::runs_script(id) || self.scripts.checks.is_empty() {
+        let (checks, placement) = (&mut self.scripts.checks, &self.routes.topology.placement);
+        let marked = known.analysis.marked.as_ref()?;
+        if stays_in_slot(marked, placement, call) {
             return None;
         }
-        with_request(sent, |request| {
-            let script = (request.len() > 3).then(|| request.arg(1))?;
-            let original = |digest| Some(self.scripts.checks.sent(&digest)?.original);
+        let mut more = Vec::with_capacity(2);
+        let is_new = known.checked.get().is_none() && known.loader_calls.get() < LOADER_CALLS;
+        let checked = if may_use_loader && is_new && marked.fits_loader() {
+            known.loader_calls.update(|calls| calls + 1);
+            more.push(marked.chunk(&hex(&digest)));
+            checks.loader(marked, placement)
+        } else {
+            let add = || checks.add(marked.script(placement), Some(digest));
+            Rc::clone(known.checked.get_or_init(add))
+        };
+        more.push(self.context(group, call, |context, _| context.for_script()));
+        Some(Substitute { checked, more })
+    }
+
+    /// The client's request, if the one at the start of `sent` has checks.
+    pub(crate) fn without_checks(&self, id: CommandId, sent: &[u8]) -> Option<Vec<u8>> {
+        if !super::runs_script(id) {
+            return None;
+        }
+        super::with_request(sent, |request| {
+            // An EXEC is in flight under the command of a script in its transaction.
+            if request.len() <= FIRST_ARGUMENT {
+                return None;
+            }
+            let name = id.command().name.to_ascii_uppercase();
+            let with =
+                |script: &[u8], less| replaced(request, [name.as_bytes(), script], less, &[]);
+            if matches!(id, ids::FCALL | ids::FCALL_RO) {
+                return Some(with(request.arg(1).strip_prefix(TWIN)?, 1));
+            }
+            let (original, less) = self.scripts.checks.original_of(request)?;
             Some(match id {
-                ids::EVAL | ids::EVAL_RO => {
-                    let body = self.scripts.body(&original(Sha1::digest(script).into())?)?;
-                    replaced(request, body, 1, None)
-                }
-                _ => replaced(request, hex(&original(digest(script)?)?).as_bytes(), 1, None),
+                ids::EVAL | ids::EVAL_RO => with(self.scripts.body(&original)?, less),
+                _ => with(hex(&original).as_bytes(), less),
             })
         })?
     }

@@ -8,27 +8,62 @@
 //! written right before it. No client gets the reply to that. So no request has to be sent twice,
 //! and none is overtaken.
 //!
-//! [`checks`] sends a script with checks of its keys in place of the client's, and [`replies`]
-//! hides that from the client.
+//! [`checks`] sends a script with checks of its keys in place of the client's, and [`repeats`]
+//! leaves its text out where it can. [`functions`] does the same for functions. [`replies`] hides
+//! all that from the client.
 
 mod checks;
+mod functions;
+mod repeats;
 mod replies;
 
 use super::apart::APART_BYTES_MIN;
 use crate::command::{CommandId, ids};
-use crate::engine::core::{Call, Core, Flow};
+use crate::engine::core::{Call, Core, Flow, InFlight, NoRoute};
 use crate::engine::effect::Effect;
-use crate::ids::BackendId;
-use crate::resp::Request;
+use crate::ids::{BackendId, SessionId};
 use crate::resp::request::{Limits, Parsed, Progress, parse};
+use crate::resp::{Request, write};
+use crate::topology::ScriptKeys;
 use ahash::AHashMap;
+use checks::{Checked, Substitute};
+use codis_service::hex::hex;
 use codis_state::scripts::{BYTES_MAX, Digest, Library, News, OWN, SCRIPTS_MAX, Script};
+pub(crate) use repeats::{Company, Retry};
 use sha1::{Digest as _, Sha1};
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// How many new scripts of EVAL a shard tells others about in a second. Some programs send another
 /// text with each call.
 const TOLD_PER_SECOND_MAX: u32 = 200;
+
+/// The digest that is sent for an unknown script, so that the server replies NOSCRIPT.
+const OF_NO_SCRIPT: Digest = [0; 20];
+
+/// A client's call of a script or a function.
+#[derive(Clone, Copy)]
+pub(crate) struct ScriptCall<'a> {
+    pub(crate) session: SessionId,
+    pub(crate) id: CommandId,
+    pub(crate) request: &'a Request<'a>,
+    pub(crate) database: u16,
+}
+
+/// A request to send in place of a client's call.
+pub(crate) struct Replacement {
+    pub(crate) bytes: Vec<u8>,
+    /// The script with checks whose text it has.
+    text: Option<Rc<Checked>>,
+    /// It has a digest in place of the client's text.
+    omits_text: bool,
+}
+
+impl From<Vec<u8>> for Replacement {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self { bytes, text: None, omits_text: false }
+    }
+}
 
 /// The scripts that a shard knows.
 #[derive(Debug, Default)]
@@ -41,6 +76,10 @@ pub(crate) struct Scripts {
     /// A second, and how many scripts of EVAL were told to others in it.
     told: (u32, u32),
     checks: checks::Checks,
+    /// By the number of the group.
+    functions: AHashMap<u32, functions::Functions>,
+    /// Until when more flushes of scripts are expected, in microseconds.
+    flushes_until_us: u64,
 }
 
 impl Scripts {
@@ -97,6 +136,17 @@ fn with_request<T>(bytes: &[u8], take: impl FnOnce(&Request<'_>) -> T) -> Option
     Some(take(&Request::new(&bytes[..len], &progress.args)))
 }
 
+/// A request with another command and script, without its last `less` arguments, and with `more`.
+fn replaced(request: &Request<'_>, start: [&[u8]; 2], less: usize, more: &[Vec<u8>]) -> Vec<u8> {
+    let added: usize = more.iter().map(Vec::len).sum();
+    let mut out = Vec::with_capacity(request.bytes.len() + start[1].len() + added + 48);
+    write::array(&mut out, request.len() - less + more.len());
+    start.iter().for_each(|word| write::bulk(&mut out, word));
+    out.extend_from_slice(request.raw(2, request.len() - less - 2));
+    more.iter().for_each(|word| write::bulk(&mut out, word));
+    out
+}
+
 /// The commands that run a script or a function.
 pub(crate) const SCRIPTS: [CommandId; 6] =
     [ids::EVAL, ids::EVAL_RO, ids::EVALSHA, ids::EVALSHA_RO, ids::FCALL, ids::FCALL_RO];
@@ -116,7 +166,9 @@ impl Core {
         if let Some(flow) = self.refuse_script(session, id, backend) {
             return flow;
         }
-        if self.script_must_wait(self.backends[backend].group, id, request) {
+        let database = self.sessions[session].database;
+        let script = ScriptCall { session, id, request, database };
+        if self.script_must_wait(self.backends[backend].group, script) {
             return self.wait_for_script(session, id);
         }
         let mut own = [backend];
@@ -124,30 +176,117 @@ impl Core {
             return flow;
         }
         let [backend] = own;
-        let database = self.sessions[session].database;
-        let replaced = self.prepare_script(backend, id, request, database);
+        let is_alone = self.sessions[session].in_flight() == 0 && self.ends_input(request);
+        let company = if is_alone { Company::Alone } else { Company::Pipeline };
+        let Some(replacement) = self.prepare_script(backend, script, company) else {
+            return self.send(call, backend);
+        };
+        let written = self.backends[backend].written;
         let send = |request: &Request<'_>| self.send(Call { session, id, request }, backend);
-        let sent = replaced.and_then(|bytes| with_request(&bytes, send));
-        sent.unwrap_or_else(|| self.send(call, backend))
+        let flow =
+            with_request(&replacement.bytes, send).unwrap_or_else(|| self.send(call, backend));
+        if flow == Flow::Next && self.backends[backend].written != written {
+            if let Some(checked) = &replacement.text {
+                self.note_text(backend, checked);
+            }
+            if is_alone && replacement.omits_text {
+                self.wait_for_answer(session);
+            }
+        }
+        flow
     }
 
-    /// Prepares a connection for a client's call of a script. Returns the request to send in its
-    /// place, if that is another one.
+    /// Whether a call on a server of this group has to wait: because it may use keys that are being
+    /// handed over, or because the proxy does not know its script yet.
+    pub(crate) fn script_must_wait(&mut self, group: u32, call: ScriptCall<'_>) -> bool {
+        let ScriptCall { id, request, .. } = call;
+        if self.routes.topology.rules.script_keys == ScriptKeys::Off {
+            return false;
+        }
+        if matches!(id, ids::FCALL | ids::FCALL_RO) {
+            return self.function_must_wait(group, request);
+        }
+        let is_by_digest = matches!(id, ids::EVALSHA | ids::EVALSHA_RO);
+        if is_by_digest && !self.scripts.is_complete && !self.scripts.has(request.arg(1)) {
+            return true;
+        }
+        self.script_keys() != ScriptKeys::Off
+            && self.gives_keys(group)
+            && self.called_script(id, request).is_some_and(|it| self.gets_checks(call, it))
+    }
+
+    /// Makes a session wait after [`Core::script_must_wait`].
+    pub(crate) fn wait_for_script(&mut self, session: SessionId, id: CommandId) -> Flow {
+        self.no_route(session, id, 0, NoRoute::Parked)
+    }
+
+    /// Prepares a connection for a client's call. Returns the request to send in its place, if that
+    /// is another one.
     pub(crate) fn prepare_script(
         &mut self,
         backend: BackendId,
-        id: CommandId,
-        request: &Request<'_>,
-        database: u16,
-    ) -> Option<Vec<u8>> {
-        let digest = self.called_script(id, request)?;
-        let replaced = self.checked_call(backend, (id, request, database), digest);
-        if matches!(id, ids::EVALSHA | ids::EVALSHA_RO) {
-            self.load_script(backend, replaced.as_ref().map_or(digest, |(digest, _)| *digest));
-        }
-        let (_, bytes) = replaced?;
+        call: ScriptCall<'_>,
+        company: Company,
+    ) -> Option<Replacement> {
+        let replacement = match call.id {
+            ids::FCALL | ids::FCALL_RO => {
+                self.call_of_twin(self.backends[backend].group, call)?.into()
+            }
+            _ => self.replacement_of_script(backend, call, company)?,
+        };
         self.backends[backend].loaded.get_or_insert_default().has_checks = true;
-        Some(bytes)
+        Some(replacement)
+    }
+
+    fn replacement_of_script(
+        &mut self,
+        backend: BackendId,
+        call: ScriptCall<'_>,
+        company: Company,
+    ) -> Option<Replacement> {
+        let ScriptCall { id, request, .. } = call;
+        let digest = self.called_script(id, request)?;
+        let with =
+            |name, script: &[u8], more: &[Vec<u8>]| replaced(request, [name, script], 0, more);
+        let is_by_digest = matches!(id, ids::EVALSHA | ids::EVALSHA_RO);
+        let is_loaded = self.scripts.library.get(&digest).map(|script| script.loaded);
+        if is_by_digest && is_loaded.is_none() && self.script_keys() == ScriptKeys::Refuse {
+            return Some(with(request.arg(0), hex(&OF_NO_SCRIPT).as_bytes(), &[]).into());
+        }
+        // Since Redis 7.4, a server evicts a script that EVAL has brought before SCRIPT LOAD.
+        let needs_loading = is_by_digest || is_loaded == Some(true);
+        // An error in a transaction does not show which call it is of.
+        let may_use_loader = !needs_loading && company != Company::Transaction;
+        let substitute = match self.script_keys() {
+            ScriptKeys::Off => None,
+            _ => self.substitute(self.backends[backend].group, call, (digest, may_use_loader)),
+        };
+        // A restricted user may be allowed only EVAL.
+        if is_by_digest || needs_loading && self.backends[backend].user == 0 {
+            self.load_script(backend, substitute.as_ref().map_or(digest, |it| it.checked.digest));
+        }
+        let Substitute { checked, more } = substitute?;
+        Some(if is_by_digest {
+            with(request.arg(0), checked.name.as_bytes(), &more).into()
+        } else if self.may_omit_text(backend, &checked, company) {
+            let bytes = with(repeats::by_digest(id), checked.name.as_bytes(), &more);
+            Replacement { bytes, text: None, omits_text: true }
+        } else {
+            let bytes = with(request.arg(0), &checked.body, &more);
+            Replacement { bytes, text: Some(checked), omits_text: false }
+        })
+    }
+
+    /// Passes a request that has just been answered to `take`, as the server has got it.
+    fn with_sent<T>(
+        &self,
+        backend: BackendId,
+        entry: &InFlight,
+        take: impl Fn(&Request<'_>) -> T,
+    ) -> Option<T> {
+        let source = &self.backends[backend];
+        let in_one_piece = source.sent_bytes(entry.offset()).and_then(|it| with_request(it, &take));
+        in_one_piece.or_else(|| with_request(&source.bytes_from(entry.offset()), &take))
     }
 
     /// Prepares a connection for a call that is sent again, as it was sent to a server before.
@@ -158,22 +297,29 @@ impl Core {
         id: CommandId,
         request: &Request<'_>,
     ) {
-        if let (ids::EVALSHA | ids::EVALSHA_RO, Some(digest)) = (id, digest_in(request)) {
+        // It may be an EVAL that was sent with its digest.
+        if runs_script(id)
+            && let Ok(ids::EVALSHA | ids::EVALSHA_RO) = crate::command::resolve(request)
+            && let Some(digest) = digest_in(request)
+        {
             self.load_script(backend, digest);
         }
-        if runs_script(id) && !self.scripts.checks.is_empty() {
+        if runs_script(id) && self.routes.topology.rules.script_keys != ScriptKeys::Off {
             let loaded = self.backends[backend].loaded.get_or_insert_default();
             // The call may be part of a transaction.
             (loaded.has_checks, loaded.has_queued_checks) = (true, true);
         }
     }
 
-    /// The digest of the script that a client calls. A new script is remembered.
+    /// The digest of the script that a client calls. A new script is remembered, and one that is
+    /// called by its digest is kept.
     fn called_script(&mut self, id: CommandId, request: &Request<'_>) -> Option<Digest> {
-        match id {
-            ids::EVALSHA | ids::EVALSHA_RO => return digest_in(request),
-            ids::EVAL | ids::EVAL_RO => {}
-            _ => return None,
+        if matches!(id, ids::EVALSHA | ids::EVALSHA_RO) {
+            let digest = digest_in(request)?;
+            let unix_us = self.unix_us();
+            let renewed = self.scripts.library.renew(&digest, unix_us);
+            self.effects.extend(renewed.map(|news| Effect::Scripts { news, waiter: None }));
+            return Some(digest);
         }
         let digest = self.scripts.digest_of(request.arg(1));
         if self.scripts.library.get(&digest).is_none() {
@@ -185,6 +331,15 @@ impl Core {
             }
         }
         Some(digest)
+    }
+
+    /// Remembers the script of a request, if that is SCRIPT LOAD.
+    pub(crate) fn remember_if_loaded(&mut self, bytes: &[u8]) {
+        with_request(bytes, |request| {
+            if crate::command::resolve(request) == Ok(ids::SCRIPT_LOAD) {
+                self.remember_script(request.arg(2), true);
+            }
+        });
     }
 
     /// Remembers a script of SCRIPT LOAD or of EVAL. Returns the news for others.
@@ -208,7 +363,8 @@ impl Core {
 
     /// Sends SCRIPT LOAD if a known script was not loaded on a connection.
     fn load_script(&mut self, backend: BackendId, digest: Digest) {
-        let body = self.scripts.checks.body(&digest).or_else(|| self.scripts.body(&digest));
+        let checked = self.scripts.checks.sent(&digest).map(|checked| &checked.body);
+        let body = checked.or_else(|| self.scripts.body(&digest));
         let Some(body) = body.map(Arc::clone) else { return };
         let target = &mut self.backends[backend];
         // If the call itself cannot be sent now, it is offered again.
@@ -233,6 +389,7 @@ impl Core {
         if let Some(loaded) = &mut self.backends[backend].loaded {
             loaded.clear();
         }
+        self.expect_flushes();
     }
 
     /// See [`Engine::on_scripts`](crate::engine::Engine::on_scripts).
@@ -240,6 +397,10 @@ impl Core {
         if news.flushed > self.scripts.library.flushed() {
             for (_, backend) in self.backends.iter_mut() {
                 backend.loaded.iter_mut().for_each(|loaded| loaded.clear());
+            }
+            // A proxy that starts hears of the last flush, however old that is.
+            if self.scripts.is_complete {
+                self.expect_flushes();
             }
         }
         self.scripts.library.merge(news.clone(), OWN);

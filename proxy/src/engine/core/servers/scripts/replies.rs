@@ -2,11 +2,12 @@
 //! the checks have found.
 
 use super::{digest, runs_script};
-use crate::command::{self, ids};
+use crate::command::ids;
 use crate::engine::core::connections::backend::Loaded;
 use crate::engine::core::{Backend, Core, InFlight, Kind};
 use crate::ids::BackendId;
-use crate::lua::stray::{self, Stray};
+use crate::lua::library::TWIN;
+use crate::lua::stray::{self, Reach, Stray};
 use crate::resp::{encode, read, write};
 use crate::topology::ScriptKeys;
 use codis_service::hex::hex;
@@ -15,8 +16,11 @@ use memchr::memmem::{find, rfind};
 /// What precedes the digest in a script's error: from Redis 7 on, and before.
 const BEFORE_DIGEST: [&[u8]; 2] = [b" script: ", b"(call to f_"];
 
-/// What precedes the number of a line.
-const BEFORE_LINE: &[u8] = b"user_script:";
+/// What precedes the number of a line, in a script and in a function.
+const BEFORE_LINE: [&[u8]; 2] = [b"user_script:", b"user_function:"];
+
+/// The error for an unknown function.
+const NO_FUNCTION: &[u8] = b"-ERR Function not found";
 
 impl Backend {
     /// Whether a script with checks was ever called on it.
@@ -71,7 +75,8 @@ impl Core {
                 return self.restored(backend, entry, result);
             }
             if let Some(stray) = Stray::in_line(line) {
-                let is_refused = self.script_keys() == ScriptKeys::Refuse && !stray.is_partial;
+                let is_refused =
+                    self.script_keys() == ScriptKeys::Refuse && stray.reach != Reach::Tagged;
                 self.note_stray(entry, &stray, is_refused);
             }
             return Some(match result {
@@ -80,17 +85,25 @@ impl Core {
             });
         }
         let mut error = reply.strip_suffix(b"\r\n").filter(|_| reply[0] == b'-')?.to_vec();
+        if error.starts_with(NO_FUNCTION) {
+            self.forget_functions();
+        }
         for before in BEFORE_DIGEST {
             let Some(start) = rfind(&error, before).map(|at| at + before.len()) else { continue };
-            let sent = error.get(start..start + 40).and_then(digest);
-            if let Some(checked) = sent.and_then(|sent| self.scripts.checks.sent(&sent)) {
-                error[start..start + 40].copy_from_slice(hex(&checked.original).as_bytes());
+            if error[start..].starts_with(TWIN) {
+                error.drain(start..start + TWIN.len());
             }
+            let sent = error.get(start..start + 40).and_then(digest);
+            let checks = &self.scripts.checks;
+            let Some(checked) = sent.and_then(|sent| checks.sent(&sent)) else { continue };
+            let of_loader =
+                || Some(self.with_sent(backend, entry, |it| checks.original_of(it))??.0);
+            let original = checked.original.or_else(of_loader).unwrap_or_default();
+            error[start..start + 40].copy_from_slice(hex(&original).as_bytes());
         }
         if let Some(stray) = Stray::in_line(&error) {
-            self.note_stray(entry, &stray, true);
-            name_line_of_call(&mut error);
-            let advice = command::advice(stray.database, &[&stray.first, &stray.name]);
+            let advice = self.note_stray(entry, &stray, true);
+            BEFORE_LINE.iter().find_map(|before| name_line_of_call(&mut error, before));
             error.truncate(error.strip_suffix(b".").map_or(error.len(), <[u8]>::len));
             error.extend_from_slice(format!("; {advice}").as_bytes());
         }
@@ -101,13 +114,13 @@ impl Core {
 
 /// The server names the line of the checks as the place of their error. The text itself begins with
 /// the line of the call, which takes its place.
-fn name_line_of_call(error: &mut Vec<u8>) -> Option<()> {
+fn name_line_of_call(error: &mut Vec<u8>, before_line: &[u8]) -> Option<()> {
     let digits = |at: usize| {
-        let start = at + BEFORE_LINE.len();
+        let start = at + before_line.len();
         start..start + error[start..].iter().take_while(|byte| byte.is_ascii_digit()).count()
     };
-    let of_call = digits(rfind(&error[..find(error, stray::START)?], BEFORE_LINE)?);
-    let of_checks = digits(rfind(error, b"@user_script:")? + 1);
+    let of_call = digits(rfind(&error[..find(error, stray::START)?], before_line)?);
+    let of_checks = digits(rfind(error, &[b"@", before_line].concat())? + 1);
     let line = error[of_call].to_vec();
     error.splice(of_checks, line);
     Some(())

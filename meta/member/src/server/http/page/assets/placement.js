@@ -9,7 +9,7 @@ import { polled } from './polled.js';
 import { table } from './tables.js';
 import { notesOf, said, t, translated } from './words.js';
 
-/** @typedef {{ database?: number, keys: string, tag: string }} Rule */
+/** @typedef {{ database?: number, keys: string, tag: string, whole?: boolean }} Rule */
 
 /**
  * @typedef {object} Suggestion As PlacementSuggestion in admin.proto.
@@ -41,8 +41,9 @@ async function editRules(edit) {
 }
 
 /** @param {Rule} rule */
-const ruleCells = ({ database, keys, tag }) =>
-  [keys ? h('code', {}, keys) : t('all'), String(database ?? t('all')), h('code', {}, tag)];
+const ruleCells = (rule) => [
+  rule.keys ? h('code', {}, rule.keys) : rule.whole ? t('all, also with hash tags') : t('all'),
+  String(rule.database ?? t('all')), h('code', {}, rule.tag)];
 
 const ruleColumns = () => [t('Keys'), t('Database'), t('Hash tag')];
 
@@ -58,8 +59,9 @@ function addRule() {
       { name: 'tag', label: t('Hash tag'), placeholder: 'bull:<queue>', required: true,
         hint: t('It decides the slot, and can contain names of the pattern.') },
     ],
-    run: ({ keys, database, tag }) =>
-      editRules({ add: [{ keys, tag, database: database ? Number(database) : undefined }] }),
+    run: ({ keys, database, tag }) => editRules({
+      add: [{ keys, tag, database: database ? Number(database) : undefined, whole: !keys }],
+    }),
   });
 }
 

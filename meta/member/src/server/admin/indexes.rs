@@ -1,0 +1,64 @@
+//! Whole databases whose search indexes keep them on their servers.
+//!
+//! A master that does not answer is taken to have none: the mover asks again before it copies.
+
+use std::collections::BTreeSet;
+
+use codis_problems::Reason;
+use codis_proto::meta::v1 as pb;
+use codis_state::placement::Placement;
+use futures_util::future::join_all;
+
+use super::owners::KeyOwners;
+use crate::server::serving::Serving;
+
+/// A whole database with its slot, and a master that may have an index of it.
+pub(super) struct Holder {
+    database: u32,
+    slot: u16,
+    master: String,
+}
+
+/// The whole databases, each with the master of its slot.
+pub(super) fn holders(data: &pb::State) -> Vec<Holder> {
+    let owners = KeyOwners::of(data);
+    // The state has validated the rules.
+    let placement = Placement::of(&owners.rules).unwrap_or_default();
+    let holder = |(database, slot): (u32, u16)| {
+        let master = owners.masters.get(&owners.groups[usize::from(slot)])?.clone();
+        Some(Holder { database, slot, master })
+    };
+    placement.whole_databases().filter_map(holder).collect()
+}
+
+/// The whole databases whose keys a change takes from masters.
+pub(super) fn moved(before: &pb::State, after: &pb::State) -> Vec<Holder> {
+    let moves = |data: &pb::State, slot: u16| data.slots[usize::from(slot)].action.is_some();
+    let mut found = holders(before);
+    found.retain(|it| moves(after, it.slot) && !moves(before, it.slot));
+    let owners = KeyOwners::of(before);
+    let change = after.placement.as_ref().and_then(|placement| placement.change.as_ref());
+    let [old, new] = [&owners.rules[..], change.map_or(&[], |change| &change.rules)]
+        .map(|rules| Placement::of(rules).unwrap_or_default());
+    let is_new = |(database, slot): &(u32, u16)| old.of_whole(*database) != Some(*slot);
+    for (database, slot) in new.whole_databases().filter(is_new) {
+        let home = owners.groups[usize::from(slot)];
+        let is_other = |group: &u32| *group != home && owners.groups.contains(group);
+        let others = owners.masters.iter().filter(|(group, _)| is_other(group));
+        found.extend(others.map(|(_, master)| Holder { database, slot, master: master.clone() }));
+    }
+    found
+}
+
+/// The slots of those that have an index, with the reasons.
+pub(super) async fn obstacles(serving: &Serving, holders: &[Holder]) -> Vec<(u16, Reason)> {
+    let asked = holders.iter().map(async |Holder { database, slot, master }| {
+        Some((*slot, serving.servers.index_of(master, *database).await.ok()??))
+    });
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// The slots that a plan should leave where they are.
+pub(super) async fn fixed_slots(serving: &Serving, holders: &[Holder]) -> BTreeSet<u32> {
+    obstacles(serving, holders).await.into_iter().map(|(slot, _)| slot.into()).collect()
+}

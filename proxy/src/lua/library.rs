@@ -1,0 +1,65 @@
+//! Function libraries with checks.
+//!
+//! Such a library registers each function twice. Under its own name it runs unchecked, so the
+//! library works on any server. Its *twin* takes a context as a last argument. A comment at the end
+//! has the client's own code.
+
+use super::plan::{self, Check};
+use super::text::{checks, marked, part, parts_for, replaced};
+use super::{is_lua, parse, split_shebang};
+use memchr::memmem;
+
+/// What the name of a twin begins with.
+pub(crate) const TWIN: &[u8] = b"__codis_";
+
+/// What precedes the length of the client's code, at the very end.
+const BEFORE_LENGTH: &[u8] = b"--codis:";
+
+/// A library with checks. `None` if they would miss something, or it is not valid Lua.
+pub(crate) fn with_checks(library: &[u8]) -> Option<Vec<u8>> {
+    let library = original(library);
+    let (shebang, code) = split_shebang(library).filter(|(shebang, _)| is_lua(shebang))?;
+    let facts = parse::facts_of(code).filter(|facts| !facts.hides_code() && !facts.takes_dots)?;
+    let mut plan = plan::of(facts);
+    // While a library is loaded, `redis` is another table, and nothing can copy it.
+    if plan.checks.iter().any(|(_, check)| *check == Check::Table) {
+        return None;
+    }
+    plan.checks.extend(plan.registrars.into_iter().map(|span| (span, Check::Registrar)));
+    let checks = checks(&parts_for(&plan.checks));
+    let mut close = b"]=".to_vec();
+    // A longer run of `=` makes a longer bracket, so this ends after a few steps.
+    while memmem::find(library, &close).is_some() {
+        close.resize(2 * close.len(), b'=');
+    }
+    let text = [
+        shebang,
+        b"local __codis_context,__codis_state,__codis_keys='' ",
+        &replaced(&checks, b"__codis_rules", b"cjson.decode(state.rest)"),
+        &replaced(part("register"), b"__codis_end", part("end")),
+        b";(function() ",
+        &marked(code, &plan.checks),
+        b"\nend)()\n--[",
+        &close[1..],
+        b"[",
+        library,
+        &close,
+        b"]",
+        BEFORE_LENGTH,
+        library.len().to_string().as_bytes(),
+    ]
+    .concat();
+    Some(text)
+}
+
+/// The client's own code of a library, with checks or without.
+pub(crate) fn original(library: &[u8]) -> &[u8] {
+    let inner = || {
+        let (rest, digits) = library.split_at(memmem::rfind(library, BEFORE_LENGTH)?);
+        let len: usize = std::str::from_utf8(&digits[BEFORE_LENGTH.len()..]).ok()?.parse().ok()?;
+        let end = memchr::memrchr(b']', rest.strip_suffix(b"]")?)?;
+        let code = &rest[end.checked_sub(len)?..end];
+        code.starts_with(b"#!").then_some(code)
+    };
+    inner().unwrap_or(library)
+}

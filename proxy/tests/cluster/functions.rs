@@ -1,0 +1,103 @@
+//! Functions that use keys of other servers.
+
+use crate::bed::Bed;
+use crate::scripts::{is_refused, key_on, problems};
+use codis_testbed::{Client, Value, eventually, not_tested};
+
+const LIBRARY: &str = "#!lua name=shop
+local calls = 0
+redis.register_function('put', function(keys, args)
+  calls = calls + 1
+  redis.call('set', args[1], 'v')
+  return {calls, #keys, #args}
+end)
+redis.register_function{function_name = 'read', flags = {'no-writes'}, description = 'about',
+  callback = function(keys, args) return redis.call('hget', args[1], 'f') end}";
+
+/// A cluster whose servers have functions.
+fn start() -> Option<Bed> {
+    let bed = Bed::start(1);
+    if bed.servers[0][0].client().run("FUNCTION LIST").error().is_some() {
+        not_tested("functions, which need Redis 7.0");
+        return None;
+    }
+    Some(bed)
+}
+
+fn put(client: &mut Client, gid: u16) -> Value {
+    client.call(&["FCALL", "put", "1", &key_on(1, "shop:a"), &key_on(gid, "shop:b")])
+}
+
+#[test]
+fn a_function_is_checked_as_a_script_is_and_clients_see_their_own_library() {
+    let Some(bed) = start() else { return };
+    let (mut client, mut single) = (bed.proxies[0].client(), bed.servers[0][1].client());
+    let (own, near) = (key_on(1, "shop:a"), key_on(1, "shop:b"));
+    for protocol in ["2", "3"] {
+        for request in [
+            &["HELLO", protocol][..],
+            &["FCALL", "missing", "1", &own],
+            &["FUNCTION", "LOAD", "REPLACE", LIBRARY],
+            &["FUNCTION", "LOAD", LIBRARY],
+            &[
+                "FUNCTION",
+                "LOAD",
+                "#!lua name=other\nredis.register_function('a b', function() end)",
+            ],
+            &["FUNCTION", "LOAD", "#!lua name=other\n\nreturn 1 return 2"],
+            &[
+                "FUNCTION",
+                "LOAD",
+                "#!lua name=other\nredis.register_function('put', function() end)",
+            ],
+            &["FCALL", "PUT", "1", &own, &near, "more"],
+            &["FCALL_RO", "put", "1", &own, &near],
+            &["FCALL_RO", "read", "1", &own, &near],
+        ] {
+            let (found, expected) = (client.call(request), single.call(request));
+            assert!(request[0] == "HELLO" || found == expected, "{found:?}, not {expected:?}");
+        }
+        // Functions are listed in any order.
+        let [found, expected] = [&mut client, &mut single].map(|it| {
+            let mut letters = format!("{:?}", it.run("FUNCTION LIST WITHCODE")).into_bytes();
+            letters.sort_unstable();
+            letters
+        });
+        assert!(found == expected, "{:?}", client.run("FUNCTION LIST WITHCODE"));
+    }
+
+    let Value::Bulk(dump) = client.run("FUNCTION DUMP") else { panic!("no dump") };
+    let restore = [&b"FUNCTION"[..], b"RESTORE", &dump, b"FLUSH"];
+    let plain = single.run("FUNCTION DUMP");
+    assert_eq!((single.call(&restore), single.run("FUNCTION DUMP")), (Value::ok(), plain));
+    assert_eq!(client.call(&restore), Value::ok());
+    for client in &mut bed.clients() {
+        let error = put(client, 2).error().unwrap_or_default();
+        assert!(error.contains("script: put, on @user_function:5; give them"), "{error}");
+        client.run("MULTI");
+        put(client, 2);
+        assert!(is_refused(&client.run("EXEC").items()[0]));
+    }
+    assert_eq!(put(&mut bed.servers[0][0].client(), 2).error(), None, "it works without a proxy");
+    bed.servers[0][0].client().call(&["DEL", &key_on(2, "shop:b")]);
+
+    bed.admin.run("placement add --keys lock:* --tag shop:a:0");
+    bed.admin.run("placement add --db 1 --whole");
+    let reply = client.call(&["FCALL", "put", "1", "shop:a:0", &key_on(2, "lock")]);
+    assert_eq!(reply.error(), None);
+    client.run("SELECT 1");
+    assert_eq!((put(&mut client, 1).error(), put(&mut client, 2).error()), (None, None));
+}
+
+#[test]
+fn a_library_without_checks_runs_and_status_names_it_until_it_is_loaded_again() {
+    let Some(bed) = start() else { return };
+    for [master, _] in &bed.servers {
+        assert_eq!(master.client().call(&["FUNCTION", "LOAD", LIBRARY]).error(), None);
+    }
+    let mut client = bed.proxies[0].client();
+    assert_eq!(put(&mut client, 2).items(), [1, 1, 1].map(Value::Integer));
+    eventually("status names it", || problems(&bed, "ScriptUnchecked").contains("script put of"));
+    assert_eq!(client.call(&["FUNCTION", "LOAD", "REPLACE", LIBRARY]).error(), None);
+    assert!(is_refused(&put(&mut client, 2)));
+}

@@ -1,0 +1,86 @@
+//! A database that a rule keeps in one slot, whatever the hash tags of its keys.
+
+use crate::bed::{Bed, PROXY, json, meta, patient};
+use crate::scripts::{is_refused, key_on};
+use codis_proxy::slots::slot;
+use codis_testbed::{MemberOptions, Redis, RedisOptions, Value, beside, eventually, not_tested};
+use std::path::Path;
+
+/// Debian's package `redis-redisearch` has it.
+const REDISEARCH: &str = "/usr/lib/redis/modules/redisearch.so";
+
+#[test]
+fn a_whole_database_acts_as_one_redis_and_an_older_rule_keeps_its_meaning() {
+    let bed = Bed::start(1);
+    bed.admin.run("placement add --db 1 --tag one --untagged");
+    bed.admin.run("placement add --db 1 --tag one");
+    let mut client = bed.proxies[0].client();
+    client.run("SELECT 1");
+    let [one, other] = [1, 2].map(|gid| format!("{{{}}}:n", key_on(gid, "user")));
+    client.call(&["MSET", &one, "1", &other, "10"]);
+    let count = "return redis.call('incr', KEYS[1]) + redis.call('incr', KEYS[2])";
+    let error = client.call(&["EVAL", count, "2", &one, &other]).error().unwrap_or_default();
+    let (_, cure) = error.split_once("codis-admin ").expect("it names a command");
+    bed.admin.run(cure);
+    let rule = &json(&bed.admin, "placement list")["rules"][0];
+    assert!(rule["whole"] == true && rule["tag"] == "one", "{rule}");
+
+    let home = slot(b"one");
+    for (gid, expected) in [(home / 512 + 1, 13), (2 - home / 512, 15)] {
+        if expected > 13 {
+            bed.admin.run(&format!("slots migrate --beg {home} --end {home} --gid {gid} --wait"));
+        }
+        assert_eq!(client.call(&["EVAL", count, "2", &one, &other]), Value::Integer(expected));
+        let listed = client.call(&["EVAL", "return #redis.call('keys', '*:n')", "0"]);
+        assert_eq!(listed, Value::Integer(2));
+        let far = key_on(3 - gid, "far");
+        assert_eq!(
+            client.call(&["EVAL", "return redis.call('del', ARGV[1])", "0", &far]).integer(),
+            0
+        );
+        for leaves in ["'flushall'", "'move', ARGV[1], 0", "'copy', 'a', ARGV[1], 'db', 0"] {
+            let script = format!("return redis.call({leaves})");
+            assert!(is_refused(&client.call(&["EVAL", &script, "0", &far])), "{leaves}");
+        }
+    }
+}
+
+#[test]
+fn a_search_index_works_in_a_whole_database_and_keeps_it_on_its_server() {
+    if !Path::new(REDISEARCH).exists() || std::env::var_os("CODIS_TEST_SERVER").is_some() {
+        return not_tested("search indexes; they need Debian's redis-redisearch and its server");
+    }
+    let admin = beside(Path::new(PROXY), "codis-admin");
+    let mut cluster = patient(MemberOptions::founders(&meta(), 1), &admin, "");
+    let args = vec!["--loadmodule".to_owned(), REDISEARCH.to_owned()];
+    let servers = [(); 2].map(|()| {
+        Redis::start_with(RedisOptions { args: args.clone(), ..RedisOptions::default() })
+    });
+    cluster.add_group(1, &[servers[0].address()], 0..=1022);
+    cluster.add_group(2, &[servers[1].address()], 1023..=1023);
+    cluster.add_proxies(1, &cluster.proxy_options(Path::new(PROXY)));
+    eventually("the proxy serves", || cluster.proxies[0].admin("/healthz").status == 200);
+    let (mut client, admin) = (cluster.proxies[0].client(), &cluster.admin);
+    let create = "FT.CREATE notes SCHEMA text TEXT";
+    let error = client.run(create).error().unwrap_or_default();
+    assert!(error.ends_with("codis-admin placement add --db 0 --whole"), "{error}");
+
+    // A plan by slots takes the lowest ones first.
+    let tag = (0..).map(|it| format!("t{it}")).find(|it| slot(it.as_bytes()) == 0).expect("one");
+    admin.run(&format!("placement add --db 0 --tag {tag}"));
+    let migrate = "slots migrate --beg 0 --end 1 --gid 2";
+    admin.run("config set migration_disabled=true");
+    admin.run(migrate);
+    assert_eq!(client.run(create), Value::ok());
+    let replies = client.pipeline(&["MULTI", "FT.ADD notes {a} 1 FIELDS text hello", "EXEC"]);
+    assert_eq!(replies[2].items(), [Value::ok()]);
+    admin.run("config set migration_disabled=false");
+    let reason = "the search index \"notes\" of database 0 cannot leave";
+    eventually("status has the reason", || admin.run("status").contains(reason));
+    admin.run("slots cancel --beg 0 --end 0");
+    assert!(admin.refused("slots migrate --beg 0 --end 0 --gid 2").contains(reason));
+    admin.run("slots rebalance --confirm --wait");
+    let found = client.run("FT.SEARCH notes hello NOCONTENT");
+    assert_eq!(found.items(), [Value::Integer(1), Value::bulk("{a}")]);
+    assert_eq!(servers[0].client().run("EXISTS {a}"), Value::Integer(1));
+}
