@@ -4,11 +4,12 @@
 #     clients.sh [HOST:PORT [python|node|rust|applications|quick|SETUP ...]]
 #
 # With an empty address, it starts its own servers. `applications` then means all setups: redis,
-# one-group, two-groups and pinned. `make test-full` runs `quick`: a few applications that are
-# quick to install and to run.
+# one-group, two-groups, pinned and advised. `make test-full` runs `quick`: a few applications that
+# are quick to install and to run.
 #
 # CODIS_LOADTEST_BINARY names an existing build, next to the other programs. CODIS_CLIENTS_PACKAGES
-# names a folder that keeps the packages of applications for the next run.
+# names a folder that keeps the packages of applications for the next run. CODIS_CLIENTS_PROGRAMS
+# selects applications by the names of their files, such as "bullmq queue_rq".
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -18,6 +19,9 @@ given=${1:-}
 all=loadtest/clients/applications
 # The servers for the programs in $all/recent.
 recent_release=redis-8.8
+read -ra selected <<<"${CODIS_CLIENTS_PROGRAMS:-}"
+# Some programs import others, which must leave no files in the repository.
+export PYTHONDONTWRITEBYTECODE=1
 
 scripts/install.sh redis-server=redis-server python3=python3 node=nodejs npm=npm
 python3 -c 'import venv, ensurepip' 2>/dev/null ||
@@ -99,63 +103,66 @@ rust() {
         --target-dir "$folder/rust" -- "$address"
 }
 
-install_applications() {
-    scripts/install.sh sidekiq=ruby-sidekiq php=php-cli \
-        prometheus-redis-exporter=prometheus-redis-exporter
-    php -r 'exit((int) !extension_loaded("redis"));' ||
-        scripts/install.sh phpredis-is-missing=php-redis
-    [ -d /usr/share/php/Illuminate/Foundation ] ||
-        scripts/install.sh laravel-is-missing=php-laravel-framework
-    [ -d /usr/share/php/Symfony/Component/Cache ] ||
-        scripts/install.sh symfony-cache-is-missing=php-symfony-cache
-    scripts/servers.sh install $recent_release
-    [ -x "$packages/traefik/bin/traefik" ] ||
-        micromamba create -q -y -p "$packages/traefik" -c conda-forge traefik=3.7.1 </dev/null
-    PATH=$PATH:$packages/traefik/bin
-    install_python python $all/python/requirements.txt
-    install_python recent $all/recent/requirements.txt
-    mkdir -p "$packages/node"
-    cp $all/node/* "$packages/node"
-    (cd "$packages/node" && npm install --silent --no-audit --no-fund)
+# Sets `name` and `command` for the test program in this file. The command still needs a database.
+describe() {
+    name=$(basename "${1%.*}")
+    case $1 in
+    *.py) command=("$packages/$(basename "$(dirname "$1")")/bin/python" "$1") ;;
+    *.mjs) command=(node "$packages/node/$name.mjs") ;;
+    *.php) command=(php "$1") ;;
+    *.rb) command=(ruby "$1") ;;
+    esac
+    command=(timeout 150 "${command[@]}" "$address")
 }
 
-# install_python ENVIRONMENT REQUIREMENTS
-install_python() {
-    python3 -m venv "$packages/$1" &&
-        "$packages/$1/bin/pip" install --quiet --disable-pip-version-check -r "$2"
+# Records the result of the program `name`, and prints the text. A failure also shows its output.
+record() {
+    echo "$setup $1 $name" >>"$folder/results"
+    if [ "$1" = fails ]; then
+        printf 'error: %s: %s %s\n%s\n' "$setup" "$name" "$2" \
+            "$(tail -n 20 "$folder/$setup.output")" >&2
+    else
+        echo "$setup: $name $2"
+    fi
 }
 
-# Runs these test programs against `address`, and records the results. Every one must work. Only
-# where keys may be on several servers, those in refused.txt need not.
+# Runs these test programs against `address`. Every one must work. Only where keys may be on several
+# servers, those in refused.txt need not.
 every_program_must_work() {
-    local file name command known result
+    local file name command known
     for file in "$@"; do
-        name=$(basename "${file%.*}")
-        case $file in
-        */recent/*.py) command=("$packages/recent/bin/python" "$file") ;;
-        *.py) command=("$packages/python/bin/python" "$file") ;;
-        *.mjs) command=(node "$packages/node/$name.mjs") ;;
-        *.php) command=(php "$file") ;;
-        *.rb) command=(ruby "$file") ;;
-        esac
+        describe "$file"
         known=
         [[ $setup = two-groups || $setup = server ]] &&
             known=$(sed -n "s/^$name: //p" $all/refused.txt)
-        [[ $setup = pinned ]] && known=$(sed -n "s/^$name: //p" $all/unpinned.txt)
         # In the background, so that a signal ends it at once.
-        timeout 150 "${command[@]}" "$address" >"$folder/$setup.output" 2>&1 &
+        "${command[@]}" 0 >"$folder/$setup.output" 2>&1 &
         if wait $!; then
-            result=works
-            echo "$setup: $name works${known:+, although it is listed as refused: $known}"
+            record works "works${known:+, although it is listed as refused: $known}"
         elif [ -n "$known" ]; then
-            result=refused
-            echo "$setup: $name does not work: $known"
+            record refused "does not work: $known"
         else
-            result=fails
-            printf 'error: %s: %s fails:\n%s\n' "$setup" "$name" \
-                "$(tail -n 20 "$folder/$setup.output")" >&2
+            record fails "fails:"
         fi
-        echo "$setup $result $name" >>"$folder/results"
+    done
+}
+
+# Runs those of these programs that are in refused.txt. Each gets a new cluster, so that the rules
+# for one cannot help another.
+advice_must_make_every_program_work() {
+    local file name command
+    for file in "$@"; do
+        grep -q "^$(basename "${file%.*}"): " $all/refused.txt || continue
+        start_cluster 2
+        describe "$file"
+        scripts/clients-advice.sh "$bins/codis-admin" "${command[@]}" \
+            >"$folder/advice" 2>"$folder/$setup.output" &
+        if wait $!; then
+            record works "works after: $(paste -sd ';' "$folder/advice")"
+        else
+            record fails "fails after: $(paste -sd ';' "$folder/advice")"
+        fi
+        end_jobs
     done
 }
 
@@ -201,20 +208,25 @@ every_program_must_work_while_slots_move() {
 # Tests all applications in `setup`. It runs in a subshell.
 test_setup() {
     trap end_jobs EXIT
-    programs=("$all"/{python/*.py,node/*.mjs,php/*.php,ruby/*.rb})
-    test_programs
+    test_programs "$all"/{{python,older,ai}/*.py,node/*.mjs,php/*.php,ruby/*.rb}
     end_jobs
     if [[ $setup = server && $(redis-cli -u "redis://$address" HTTL none FIELDS 1 f) != -2 ]]; then
         echo "NOT TESTED: $all/recent, because $address has no expiry of hash fields" >&2
         return
     fi
-    programs=("$all"/recent/*.py)
     server=$(scripts/servers.sh path $recent_release)
-    test_programs
+    test_programs "$all"/recent/*.py
 }
 
-# Starts the servers of `setup`, and tests `programs` with them.
+# Starts the servers of `setup`, and tests those of these programs that are selected.
 test_programs() {
+    local file programs=()
+    for file in "$@"; do
+        if [[ ${#selected[@]} = 0 || " ${selected[*]} " = *" $(basename "${file%.*}") "* ]]; then
+            programs+=("$file")
+        fi
+    done
+    [ ${#programs[@]} -gt 0 ] || return 0
     case $setup in
     server) every_program_must_work "${programs[@]}" ;;
     redis)
@@ -231,18 +243,28 @@ test_programs() {
         ;;
     pinned)
         start_cluster 2
-        "$bins/codis-admin" placement add --db 0 --tag one >/dev/null
-        # The slot of this tag begins in group 2.
+        "$bins/codis-admin" placement add --db 0 --whole >/dev/null
+        # The slot of its tag begins in group 2.
         every_program_must_work_while_slots_move \
-            "$(python3 -c 'import zlib; print(zlib.crc32(b"one") % 1024)')"
+            "$(python3 -c 'import zlib; print(zlib.crc32(b"db0") % 1024)')"
         ;;
+    advised) advice_must_make_every_program_work "${programs[@]}" ;;
     esac
 }
 
 # Tests these setups at the same time, as the programs mostly wait.
 applications() {
-    local setup job running=() status=0
-    install_applications
+    local name setup job running=() status=0
+    for name in "${selected[@]}"; do
+        compgen -G "$all/*/$name.*" >/dev/null || {
+            echo "error: CODIS_CLIENTS_PROGRAMS names $name, but $all has no such program" >&2
+            exit 2
+        }
+    done
+    scripts/clients-install.sh "$packages"
+    scripts/servers.sh install $recent_release
+    PATH=$PATH:$packages/traefik/bin
+    touch "$folder/results"
     for setup in "$@"; do
         test_setup &
         running+=($!)
@@ -270,22 +292,7 @@ report() {
 
 quick() {
     local packages=$folder/quick
-    local python_packages='^(arq|Django|limits|redis|rq)=='
-    local node_packages=(
-        bee-queue bullmq connect-redis express express-session ioredis keyv @keyv/redis
-        redis redlock
-    )
-    grep -E "$python_packages" $all/python/requirements.txt >"$folder/quick.txt"
-    install_python python "$folder/quick.txt" || missing
-    # shellcheck disable=SC2016 # `${name}` is for Node.js.
-    node -e 'const { dependencies } = require(process.argv[1]);
-        console.log(process.argv.slice(2)
-            .map((name) => `${name}@${dependencies[name]}`).join("\n"))' \
-        "$PWD/$all/node/package.json" "${node_packages[@]}" >"$folder/quick.txt"
-    mkdir "$packages/node"
-    cp $all/node/*.mjs "$packages/node"
-    (cd "$packages/node" &&
-        xargs npm install --silent --no-audit --no-fund --no-save <"$folder/quick.txt") || missing
+    scripts/clients-install.sh "$packages" quick || missing
     every_program_must_work $all/python/{cache_django,queue_arq,queue_rq,rate_limits}.py \
         $all/node/{bee_queue,bullmq,express_session,ioredis_readme,keyv,redlock}.mjs
     report "$setup"
@@ -305,12 +312,12 @@ for part in "$@"; do
     node,*) node_libraries ;;
     rust,*) rust ;;
     quick,*) quick ;;
-    applications,) setups+=(redis one-group two-groups pinned) ;;
+    applications,) setups+=(redis one-group two-groups pinned advised) ;;
     applications,*) setups+=(server) ;;
-    redis, | one-group, | two-groups, | pinned,) setups+=("$part") ;;
+    redis, | one-group, | two-groups, | pinned, | advised,) setups+=("$part") ;;
     *)
         echo "usage: scripts/clients.sh [HOST:PORT [python|node|rust|applications|quick ...]]" >&2
-        echo "       scripts/clients.sh '' [redis|one-group|two-groups|pinned ...]" >&2
+        echo "       scripts/clients.sh '' [redis|one-group|two-groups|pinned|advised ...]" >&2
         exit 2
         ;;
     esac

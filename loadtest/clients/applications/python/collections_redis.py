@@ -16,7 +16,7 @@ from redis_collections import (
     SyncableDict,
 )
 
-redis = StrictRedis.from_url(f"redis://{sys.argv[1]}/0")
+redis = StrictRedis.from_url(f"redis://{sys.argv[1]}/{sys.argv[2]}")
 
 
 def expect(got, wanted):

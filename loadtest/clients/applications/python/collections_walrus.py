@@ -7,7 +7,7 @@ import uuid
 import walrus
 
 HOST, PORT = sys.argv[1].rsplit(":", 1)
-db = walrus.Database(host=HOST, port=int(PORT), db=0)
+db = walrus.Database(host=HOST, port=int(PORT), db=int(sys.argv[2]))
 ID = uuid.uuid4().hex
 
 

@@ -64,4 +64,3 @@ for name in (f"lock {uuid.uuid4().hex[:length]}" for length in (10, 24, 32)):
     threading.Timer(0.3, lock.release).start()
     expect(other.acquire(timeout=3), True)
     other.release()
-redis_lock.reset_all(client)

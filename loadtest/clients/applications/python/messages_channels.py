@@ -48,7 +48,6 @@ async def check(kind, address, subscribed=lambda name, count: asyncio.sleep(0)):
     for layer, members in ((server, channels[1:]), (client, others)):
         for channel in members:
             await layer.group_discard(room, channel)
-    await server.flush()
     for layer in (server, client):
         await getattr(layer, "close_pools", layer.flush)()
 

@@ -2,6 +2,7 @@
 
 import faulthandler
 import sys
+import time
 import uuid
 
 import dramatiq
@@ -49,6 +50,21 @@ def expect(got, wanted):
     assert got == wanted, f"got {got!r}, wanted {wanted!r}"
 
 
+def recover():
+    """The script of the broker requeues the messages of a dead worker, and then calls KEYS."""
+    queue = f"orphans-{uuid.uuid4().hex}"
+    dead = RedisBroker(url=URL)
+    dead.enqueue(add.message(1, 2).copy(queue_name=queue))
+    lost = next(dead.consume(queue, timeout=100))
+    time.sleep(0.1)
+    alive = RedisBroker(url=URL, maintenance_chance=1_000_000, heartbeat_timeout=50)
+    consumer = alive.consume(queue, timeout=100)
+    found = next(consumer)
+    expect(found.message_id, lost.message_id)
+    consumer.ack(found)
+    expect(alive.client.zscore("dramatiq:__heartbeats__", dead.broker_id), None)
+
+
 def main():
     broker.flush_all()
     jobs = [add.send(i, i) for i in range(20)] + [send.send("me"), flaky.send()]
@@ -72,3 +88,4 @@ def main():
 
 faulthandler.dump_traceback_later(50, exit=True)
 main()
+recover()

@@ -38,7 +38,6 @@ async def main(address):
     expect(storage.check(), True)
     for way in WAYS:
         await check(getattr(limits.strategies, way)(storage), way)
-    storage.reset()
     storage = storage_from_string(f"async+redis://{address}", implementation="redispy")
     for way in WAYS:
         await check(getattr(limits.aio.strategies, way)(storage), way)

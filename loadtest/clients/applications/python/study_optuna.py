@@ -17,7 +17,7 @@ def expect(got, wanted):
 
 
 def storage():
-    return JournalStorage(JournalRedisBackend(f"redis://{sys.argv[1]}"))
+    return JournalStorage(JournalRedisBackend(f"redis://{sys.argv[1]}/{sys.argv[2]}"))
 
 
 def objective(trial):
