@@ -7,8 +7,7 @@ import RSMQ from "rsmq";
 const [host, port] = process.argv[2].split(":");
 setTimeout(() => { throw new Error("not done in 50 seconds"); }, 50_000).unref();
 
-const options = { db: Number(process.argv[3]) };
-const rsmq = new RSMQ({ host, port: Number(port), options, ns: "rsmq" });
+const rsmq = new RSMQ({ host, port: Number(port), db: Number(process.argv[3]), ns: "rsmq" });
 const qname = `mail-${randomUUID()}`;
 assert.equal(await rsmq.createQueueAsync({ qname, vt: 1 }), 1);
 assert.ok((await rsmq.listQueuesAsync()).includes(qname));
