@@ -90,7 +90,7 @@ soak: ## Run long fault tests, checks and simulations; CODIS_FAULT_SECONDS=600, 
 fleet: ## Run random histories on real servers, which it installs; SEEDS=100, SEED=first, RELEASE=0.4 or OF=FOLDER
 	@$(BOUND) scripts/fleet.sh
 
-clients: ## Test client libraries, also during faults, and 80 applications with a plain Redis and with clusters
+clients: ## Test client libraries, also during faults, and 85 applications with a plain Redis and with clusters
 	@scripts/clients.sh
 	@scripts/clients-faults.sh
 

@@ -166,7 +166,8 @@ pub(crate) fn show(declared: &api::Declaration) -> String {
                 fields.extend(
                     (!first.keys.is_empty()).then(|| format!("keys = {}, ", quoted(&first.keys))),
                 );
-                write!(fields, "tag = {}", quoted(&first.tag))
+                let whole = if first.whole { ", whole = true" } else { "" };
+                write!(fields, "tag = {}{whole}", quoted(&first.tag))
             }
         };
         lines.push(format!("    {{ {fields} }},"));
@@ -196,6 +197,7 @@ servers = [
 ]
 
 placement = [
+    { db = 2, tag = "two", whole = true },
     { db = 1, tag = "one" },
     { program = "*" },
     { keys = "cart:<user>:*", tag = "<user>" },

@@ -178,3 +178,22 @@ impl Sorter {
         self.slots[usize::from(self.placement.place(database, key))]
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use codis_state::placement::whole_database;
+
+    #[test]
+    fn a_whole_database_is_stored_in_a_form_that_release_0_4_refuses() {
+        let rules =
+            vec![whole_database(1), pb::PlacementRule { whole: false, ..whole_database(2) }];
+        let placement = Some(pb::Placement { rules: rules.clone(), ..Default::default() });
+        let layout = Layout::of(&pb::State { placement, ..Default::default() });
+        let json = serde_json::to_string(&layout).expect("it is JSON");
+        for end in [r#"1,"keys":"","tag_of_whole":"db1"}"#, r#"2,"keys":"","tag":"db2"}"#] {
+            assert!(json.contains(end), "{json}");
+        }
+        assert_eq!(serde_json::from_str::<Layout>(&json).expect("it is read").rules(), rules);
+    }
+}

@@ -1012,6 +1012,10 @@ table! { (Severity, Effect, Remedy);
          such rules, pause their clients"
         "{server} 加载了 RedisTimeSeries：迁移期间，压缩规则添加的样本可能丢失。\
          如果使用此类规则，请暂停相关客户端";
+    MoveLeavesModuleData { server, database, modules } Note DataLoss None
+        "database {database} leaves {server}, which has the modules {modules}. Only keys move: create their other \
+         data, such as dictionaries, again afterwards"
+        "数据库 {database} 将离开加载了模块 {modules} 的 {server}。只有键会迁移：之后请重新创建这些模块的其他数据，例如词典";
     MoveForgetsIdempotence { server } Note None None
         "{server} runs Redis 8.6: a large stream forgets the IDMP ids of entries that are added during its move"
         "{server} 运行 Redis 8.6：大的 stream 会忘记迁移期间所添加条目的 IDMP id";

@@ -217,8 +217,8 @@ pub fn of_move(server: &str, seen: &Observation) -> Vec<Problem> {
     let is_8_6 = !is_before(seen, (8, 6)) && is_before(seen, (8, 7));
     let all = [
         is_before(seen, (5, 0)).then(|| problem!(MoveMissesScriptWrites { server })),
-        seen.text
-            .contains("module:name=timeseries,")
+        seen.modules()
+            .any(|name| name == "timeseries")
             .then(|| problem!(MoveMissesCompactions { server })),
         is_8_6.then(|| problem!(MoveForgetsIdempotence { server })),
     ];

@@ -40,7 +40,9 @@ pub use glob::{
 pub use keys::{KeysError, Streams, keys};
 pub use learned::{LEARNED_MAX, find as find_learned, in_whole_database, learn};
 pub use lookup::{by_full_name as lookup_full_name, lookup, resolve};
-pub use refusal::{advice, copies_to, crossslot, crossslot_of_move, database, refusal};
+pub use refusal::{
+    advice, advice_for_modules, copies_to, crossslot, crossslot_of_move, database, refusal,
+};
 pub use reply::{CATEGORIES, in_category, is_in_category, reply};
 pub use sort::{By, Pattern, Sort, sort_patterns};
 pub use split::{Split, Splittable};

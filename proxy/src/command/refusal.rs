@@ -54,6 +54,12 @@ pub fn advice(placement: &Placement, database: u16, keys: &[&[u8]]) -> String {
     )
 }
 
+/// What lets a module's command run that needs all keys on one server.
+#[must_use]
+pub fn advice_for_modules(database: u16) -> String {
+    format!("keep the database on one server: codis-admin placement add --db {database} --whole")
+}
+
 /// The error for a MOVE between two databases in which rules place the key on different servers.
 #[must_use]
 pub fn crossslot_of_move(placement: &Placement, key: &[u8], [from, to]: [u16; 2]) -> String {

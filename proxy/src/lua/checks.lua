@@ -79,7 +79,8 @@ local function __codis_refusal(name, kind, other)
     end
   end
 
-  local what = is_channel and 'channel ' or kind == 'all' and 'any key ' or 'key '
+  local what = is_channel and 'channel ' or kind == 'all' and 'any key '
+    or kind == 'list' and 'some key of ' or 'key '
   local is_glob = kind == 'sort' or kind == 'list'
   if kind == 'all' or is_glob and (not tag or tag:find('\255', 1, true)) then
     if state.slots == ('\255'):rep(128) then return end
@@ -179,9 +180,10 @@ local function __codis_command(command, name, ...)
   -- These find their keys by an index or by labels.
   if command:find('^ft%.') and not command:find('^ft%.sug') or command:find('^ts%.m[gr]')
     or command == 'ts.queryindex' then
-    return __codis_glob('*')
+    return __codis_refusal('\255', 'list', command)
   end
   if command == 'publish' or command == 'spublish' then return __codis_refusal(name, 'channel') end
+  if #words == 0 and type(name) == 'string' and __codis_find(name, __codis_context) then return end
   for _, key in ipairs(redis.pcall('command', 'getkeys', command, name, ...)) do
     local text = not __codis_find(key, __codis_context) and __codis_refusal(key)
     if text then return text end
@@ -223,11 +225,13 @@ return result
 -- has no global but `redis` while it is loaded.
 local function __codis_register(register)
   return function(...)
-    local about, callback = ...
+    local about, callback, more = ...
     if callback then about = { function_name = about, callback = callback } end
     local name
     if about then name, callback = about.function_name, about.callback end
-    if not name or not callback then return register(...) end
+    if not name or not callback or more ~= nil then return register(...) end
+    -- This fails unless the callback is a function. `type` does not exist yet.
+    local _ = ('').dump(callback)
     about.callback = function(keys, args)
       __codis_context, __codis_state = '', nil
       return callback(keys, args)

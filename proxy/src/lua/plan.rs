@@ -196,8 +196,7 @@ fn of_arguments(
     let id = command_of(arguments);
     let (places, check) = match id {
         Some(id) if id == ids::SELECT || reaches_further(id, arguments) => return whole(),
-        None if is_search(first) => return whole(),
-        None if arguments.len() == 1 => return if first.is_open { whole() } else { Checks::new() },
+        None if may_use_other_keys(first) => return whole(),
         Some(ids::PUBLISH | ids::SPUBLISH) => (Some(vec![1]), Check::Channel),
         Some(id) if last.is_open => (fixed_keys(id, arguments.len()), Check::Key),
         Some(_) => (keys(arguments), Check::Key),
@@ -220,10 +219,11 @@ fn of_arguments(
     }
 }
 
-/// Whether this may name a command that finds keys by an index or by labels.
-fn is_search(command: &Expression<'_>) -> bool {
-    let Value::Literal([first, second, b'.', ..]) = command.value else { return false };
-    matches!(&[first.to_ascii_lowercase(), second.to_ascii_lowercase()], b"ft" | b"ts")
+/// Whether a command that the table lacks may use keys that are not among its arguments. A computed
+/// one may be KEYS or FLUSHDB, and some of modules find keys by an index or by labels.
+fn may_use_other_keys(command: &Expression<'_>) -> bool {
+    let Value::Literal(name) = command.value else { return true };
+    name.get(..3).is_some_and(|start| matches!(&start.to_ascii_lowercase()[..], b"ft." | b"ts."))
 }
 
 /// Whether a call may use keys that are not at places which its literals decide.

@@ -25,9 +25,11 @@ pub(crate) struct Stray {
 /// What the name of a [`Stray`] stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// A key, a channel or a pattern of one database.
+    /// A key, a channel or a pattern of SORT.
     Name,
-    /// A pattern whose keys are on the script's server, unless they have hash tags. That is never
+    /// The pattern of a command that lists keys. It may match some with hash tags.
+    List,
+    /// Such a pattern whose keys are on the script's server, unless they have hash tags. That is never
     /// refused.
     Tagged,
     /// The keys of all databases.
@@ -38,9 +40,10 @@ impl Stray {
     /// Finds the text of the checks in an error or a status.
     pub(crate) fn in_line(line: &[u8]) -> Option<Self> {
         let rest = &line[find(line, START)? + START.len()..];
-        let kinds: [(&[u8], Reach); 4] = [
+        let kinds: [(&[u8], Reach); 5] = [
             (b"key ", Reach::Name),
             (b"channel ", Reach::Name),
+            (b"some key of ", Reach::List),
             (b"part of ", Reach::Tagged),
             (b"any key ", Reach::Everything),
         ];

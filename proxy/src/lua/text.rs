@@ -99,7 +99,9 @@ impl Marked {
     /// The code for a loader. `original` is the digest of the client's script, in digits.
     pub(crate) fn chunk(&self, original: &str) -> Vec<u8> {
         let line = if self.shebang.is_empty() { "" } else { "\n" };
-        [format!("--[[{original}]]{line}local {NAMES}=...;").as_bytes(), &self.code].concat()
+        // In a function of its own, the code can have as many locals as a script.
+        let start = format!("--[[{original}]]{line}local {NAMES}=... return (function() ");
+        [start.as_bytes(), &self.code, b"\nend)()"].concat()
     }
 }
 

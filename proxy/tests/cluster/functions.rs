@@ -66,6 +66,14 @@ fn a_function_is_checked_as_a_script_is_and_clients_see_their_own_library() {
         assert!(found == expected, "{:?}", client.run("FUNCTION LIST WITHCODE"));
     }
 
+    for wrong in ["5", "function() end, 3"] {
+        let library = format!("#!lua name=shop\nredis.register_function('put', {wrong})");
+        assert!(
+            client.call(&["FUNCTION", "LOAD", "REPLACE", &library]).error().is_some(),
+            "{wrong}"
+        );
+    }
+
     let Value::Bulk(dump) = client.run("FUNCTION DUMP") else { panic!("no dump") };
     let restore = [&b"FUNCTION"[..], b"RESTORE", &dump, b"FLUSH"];
     let plain = single.run("FUNCTION DUMP");

@@ -5,6 +5,7 @@ use codis_proxy::slots::slot;
 use codis_testbed::{Client, Value, encode, eventually, http_get, sized};
 
 const STRAY: &str = "Script attempted to access a non local key in a cluster node";
+const OWN_DATABASE: &str = "placement add --db 1 --whole";
 
 /// A key with this prefix, on group 1 or 2.
 pub fn key_on(gid: u16, prefix: &str) -> String {
@@ -98,10 +99,11 @@ fn a_script_lists_all_keys_of_its_pattern_or_is_refused() {
     };
     assert_eq!(run("'keys', KEYS[1]", "{together}*"), None);
     for (call, advice) in [
-        ("'keys', KEYS[1]", "add --keys 'shop:*' --tag 'shop'"),
-        ("'scan', 0, 'MATCH', KEYS[1]", "add --keys 'shop:*' --tag 'shop'"),
-        ("'dbsize'", "add --db 1 --whole"),
-        ("'flushdb'", "add --db 1 --whole"),
+        ("'keys', KEYS[1]", OWN_DATABASE),
+        ("'scan', 0, 'MATCH', KEYS[1]", OWN_DATABASE),
+        ("'KE' .. 'YS', KEYS[1]", OWN_DATABASE),
+        ("'db' .. 'size'", OWN_DATABASE),
+        ("'flushdb'", OWN_DATABASE),
         ("'flushall'", "send this request outside of it"),
     ] {
         let error = run(call, "shop:*").unwrap_or_default();

@@ -11,7 +11,7 @@ const REDISEARCH: &str = "/usr/lib/redis/modules/redisearch.so";
 
 #[test]
 fn a_whole_database_acts_as_one_redis_and_an_older_rule_keeps_its_meaning() {
-    let bed = Bed::start(1);
+    let mut bed = Bed::start(1);
     bed.admin.run("placement add --db 1 --tag one --untagged");
     bed.admin.run("placement add --db 1 --tag one");
     let mut client = bed.proxies[0].client();
@@ -43,6 +43,11 @@ fn a_whole_database_acts_as_one_redis_and_an_older_rule_keeps_its_meaning() {
             assert!(is_refused(&client.call(&["EVAL", &script, "0", &far])), "{leaves}");
         }
     }
+
+    bed.servers[usize::from(home / 512)][0].kill();
+    assert_eq!(client.run("DBSIZE"), Value::Integer(2));
+    assert_eq!(client.run("KEYS *").items().len(), 2);
+    assert_eq!(client.run("SCAN 0 COUNT 100").items()[0], Value::bulk("0"));
 }
 
 #[test]
@@ -64,13 +69,15 @@ fn a_search_index_works_in_a_whole_database_and_keeps_it_on_its_server() {
     let create = "FT.CREATE notes SCHEMA text TEXT";
     let error = client.run(create).error().unwrap_or_default();
     assert!(error.ends_with("codis-admin placement add --db 0 --whole"), "{error}");
+    let error = client.call(&["EVAL", "return redis.call('FT.SEARCH', 'notes', 'a')", "0"]).error();
+    assert!(error.as_ref().is_some_and(|it| it.ends_with("add --db 0 --whole")), "{error:?}");
 
     // A plan by slots takes the lowest ones first.
     let tag = (0..).map(|it| format!("t{it}")).find(|it| slot(it.as_bytes()) == 0).expect("one");
     admin.run(&format!("placement add --db 0 --tag {tag}"));
-    let migrate = "slots migrate --beg 0 --end 1 --gid 2";
     admin.run("config set migration_disabled=true");
-    admin.run(migrate);
+    let plan = admin.run("slots migrate --beg 0 --end 1 --gid 2 --confirm");
+    assert!(plan.contains("which has the modules ft."), "{plan}");
     assert_eq!(client.run(create), Value::ok());
     let replies = client.pipeline(&["MULTI", "FT.ADD notes {a} 1 FIELDS text hello", "EXEC"]);
     assert_eq!(replies[2].items(), [Value::ok()]);
@@ -79,6 +86,7 @@ fn a_search_index_works_in_a_whole_database_and_keeps_it_on_its_server() {
     eventually("status has the reason", || admin.run("status").contains(reason));
     admin.run("slots cancel --beg 0 --end 0");
     assert!(admin.refused("slots migrate --beg 0 --end 0 --gid 2").contains(reason));
+    assert!(admin.refused("placement remove --db 0").contains(reason));
     admin.run("slots rebalance --confirm --wait");
     let found = client.run("FT.SEARCH notes hello NOCONTENT");
     assert_eq!(found.items(), [Value::Integer(1), Value::bulk("{a}")]);

@@ -25,11 +25,19 @@ impl Report {
     /// What the release reported before it ended.
     pub fn of_release(fixture: &Fixture) -> Self {
         let optional = |name| if fixture.has(name) { fixture.json(name) } else { Json::Null };
+        let mut placement = optional("expected/placement.json");
+        // Releases before 0.5 have no rules for whole databases, and print no `whole`.
+        for rules in ["/rules", "/change/rules"] {
+            let rules = placement.pointer_mut(rules).and_then(Json::as_array_mut);
+            for rule in rules.into_iter().flatten().filter_map(Json::as_object_mut) {
+                rule.entry("whole").or_insert(false.into());
+            }
+        }
         Self {
             status: fixture.json("expected/status.json"),
             settings: fixture.json("expected/settings.json"),
             server_settings: optional("expected/server-settings.json"),
-            placement: optional("expected/placement.json"),
+            placement,
         }
     }
 

@@ -68,7 +68,13 @@ impl Destinations {
         let leaves = |(database, slot): &(u32, u16)| {
             self.lanes[usize::from(*slot)].0 != 0 && !stays(*database, *slot)
         };
-        self.placement.whole_databases().filter(leaves).collect()
+        let spread = self.change.iter().flat_map(|change| {
+            change.before.whole_databases().filter(|(database, slot)| {
+                change.groups[usize::from(*slot)] == self.source
+                    && change.after.of_whole(*database).is_none()
+            })
+        });
+        self.placement.whole_databases().filter(leaves).chain(spread).collect()
     }
 
     /// Whether any key goes to this group.

@@ -82,6 +82,11 @@ impl Observation {
         Self { unix_ms: unix_ms(), info: Info::parse(text), text: text.into(), ..Self::default() }
     }
 
+    /// The names of the server's modules.
+    pub fn modules(&self) -> impl Iterator<Item = &str> {
+        self.text.lines().filter_map(|line| line.strip_prefix("module:name=")?.split(',').next())
+    }
+
     /// A server with these fields of INFO and settings, which spaces separate.
     #[cfg(test)]
     pub(crate) fn with_fields(both: &str) -> Self {

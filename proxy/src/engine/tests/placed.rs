@@ -8,6 +8,9 @@ use crate::topology::GroupIndex;
 use codis_proto::meta::v1::PlacementRule;
 use codis_state::placement::Placement;
 
+/// In place of a pattern: the whole database.
+const WHOLE: &str = "whole database";
+
 /// Key k is on b:1 and all others on a:1, except those that the rules place with k.
 fn placed(rules: &[(Option<u32>, &str)]) -> Rig {
     placed_with(rules, ON_B)
@@ -18,9 +21,9 @@ fn placed_with(rules: &[(Option<u32>, &str)], state: SlotState) -> Rig {
     let mut rig = Rig::new(settings());
     let rule = |(database, keys): &(Option<u32>, &str)| PlacementRule {
         database: *database,
-        keys: (*keys).into(),
+        keys: keys.replace(WHOLE, ""),
         tag: "k".into(),
-        whole: false,
+        whole: *keys == WHOLE,
     };
     let rules: Vec<PlacementRule> = rules.iter().map(rule).collect();
     let mut topology = groups(2, &["a:1", "b:1"], &[("k", state)]);
@@ -29,6 +32,28 @@ fn placed_with(rules: &[(Option<u32>, &str)], state: SlotState) -> Rig {
     rig.engine.on_topology(&Arc::new(topology));
     rig.serve();
     rig
+}
+
+#[test]
+fn commands_of_modules_that_need_all_keys_run_only_in_a_whole_database() {
+    for (name, flag) in [("ts.mrange", "readonly"), ("ft.create", "write"), ("some.put", "write")] {
+        for (database, is_served) in [(0, true), (1, false)] {
+            let mut rig = placed(&[(Some(database), WHOLE)]);
+            let (a, b) = (rig.backend("a:1", 0), rig.backend("b:1", 0));
+            let line = format!("{name} {{x}}");
+            rig.runs(&[&line]);
+            let told = format!(
+                "*1\r\n*6\r\n+{name}\r\n:-2\r\n*2\r\n+{flag}\r\n+module\r\n:0\r\n:0\r\n:0\r\n"
+            );
+            for server in [a, b] {
+                assert_eq!(rig.lines(server), [format!("COMMAND INFO {name}")]);
+                rig.says(server, &told);
+            }
+            rig.turn();
+            assert_eq!((rig.lines(a).len(), rig.lines(b) == [line]), (0, is_served), "{name}");
+            assert_eq!(rig.replies().ends_with("placement add --db 0 --whole\r\n"), !is_served);
+        }
+    }
 }
 
 #[test]

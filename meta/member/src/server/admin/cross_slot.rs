@@ -15,7 +15,7 @@ use tonic::{Request, Status};
 use super::owners::KeyOwners;
 use super::plain::OneChange;
 use super::room::Moves;
-use super::{misplaced, refusals};
+use super::{indexes, misplaced, refusals};
 use crate::server::serving::Serving;
 use crate::server::{refused, survival};
 use codis_raft::node::unix_ms;
@@ -143,9 +143,11 @@ pub(super) async fn check_moves(
         let facts = |address: &str| poll.get(address).map(|polled| &polled.last);
         let lessened = survival::lessened((data, &after), &facts, &Machines::polled(&poll));
         let groups = (groups_after_moves(data), groups_after_moves(&after));
-        Ok::<_, Refusal>((KeyOwners::of(data), groups, Moves::between(data, &after), lessened))
+        let modules = indexes::module_notes(&indexes::moved(data, &after), &poll);
+        let risks: Vec<_> = lessened.into_iter().chain(modules).collect();
+        Ok::<_, Refusal>((KeyOwners::of(data), groups, Moves::between(data, &after), risks))
     });
-    let (owners, (before, after), moves, lessened) = read.await?.map_err(refused::by_rule)?;
+    let (owners, (before, after), moves, risks) = read.await?.map_err(refused::by_rule)?;
     let refused = broken(serving, &owners, &after)?;
     let givers = givers(&owners, &before, &after);
     let (notes, forecast) =
@@ -155,7 +157,7 @@ pub(super) async fn check_moves(
     for (master, polled) in givers.values().filter_map(|master| polled.get_key_value(master)) {
         checked = checked.with_notes(codis_reconcile::risks::of_move(master, &polled.last));
     }
-    Ok(forecast.added_to(checked.with_notes(lessened)))
+    Ok(forecast.added_to(checked.with_notes(risks)))
 }
 
 /// The requests that work in the state `before`, but not once the moves of `after` have ended.

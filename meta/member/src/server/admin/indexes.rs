@@ -1,16 +1,21 @@
-//! Whole databases whose search indexes keep them on their servers.
+//! Data of whole databases that is in no key. A search index keeps a database on its server.
 //!
 //! A master that does not answer is taken to have none: the mover asks again before it copies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use codis_problems::Reason;
+use codis_problems::{Problem, Reason, problem};
 use codis_proto::meta::v1 as pb;
+use codis_reconcile::Polled;
 use codis_state::placement::Placement;
+use codis_state::placement_rules::groups_with_slots;
 use futures_util::future::join_all;
 
 use super::owners::KeyOwners;
 use crate::server::serving::Serving;
+
+/// The modules of Redis and Valkey that have all their data in keys.
+const KEYS_ONLY: [&str; 7] = ["ReJSON", "json", "bf", "bloom", "timeseries", "vectorset", "lua"];
 
 /// A whole database with its slot, and a master that may have an index of it.
 pub(super) struct Holder {
@@ -40,6 +45,10 @@ pub(super) fn moved(before: &pb::State, after: &pb::State) -> Vec<Holder> {
     let change = after.placement.as_ref().and_then(|placement| placement.change.as_ref());
     let [old, new] = [&owners.rules[..], change.map_or(&[], |change| &change.rules)]
         .map(|rules| Placement::of(rules).unwrap_or_default());
+    // A database that loses its rule is spread over all groups.
+    if change.is_some() && groups_with_slots(before).len() > 1 {
+        found.extend(holders(before).into_iter().filter(|it| new.of_whole(it.database).is_none()));
+    }
     let is_new = |(database, slot): &(u32, u16)| old.of_whole(*database) != Some(*slot);
     for (database, slot) in new.whole_databases().filter(is_new) {
         let home = owners.groups[usize::from(slot)];
@@ -61,4 +70,14 @@ pub(super) async fn obstacles(serving: &Serving, holders: &[Holder]) -> Vec<(u16
 /// The slots that a plan should leave where they are.
 pub(super) async fn fixed_slots(serving: &Serving, holders: &[Holder]) -> BTreeSet<u32> {
     obstacles(serving, holders).await.into_iter().map(|(slot, _)| slot.into()).collect()
+}
+
+/// A note for each of these databases whose master has a module that may have other data than keys.
+pub(super) fn module_notes(holders: &[Holder], poll: &BTreeMap<String, Polled>) -> Vec<Problem> {
+    let note = |Holder { database, master: server, .. }: &Holder| {
+        let names = poll.get(server)?.last.modules();
+        let modules = names.filter(|name| !KEYS_ONLY.contains(name)).collect::<Vec<_>>().join(", ");
+        (!modules.is_empty()).then(|| problem!(MoveLeavesModuleData { server, database, modules }))
+    };
+    holders.iter().filter_map(note).collect()
 }

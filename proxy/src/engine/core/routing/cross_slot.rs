@@ -151,7 +151,18 @@ impl Core {
         let placement = &self.routes.topology.placement;
         // A script in a whole database finds its keys, so this one has come from another database.
         let is_curable = stray.reach != Reach::Everything && !self.is_whole(stray.database);
-        let keys = [&stray.first[..], &stray.name[..]];
+        if is_curable && stray.name.starts_with(b"ft.") {
+            // The name is that of a search, whose index may have to stay in this database.
+            let kind = self.kind_of(entry.session(), (ids::EVAL, stray.database), [None, None]);
+            let command = stray.name.escape_ascii().to_string();
+            let (refused, strayed) = (is_refused.into(), (!is_refused).into());
+            self.add_kind(CrossSlot { command, refused, strayed, ..kind });
+            return command::advice_for_modules(stray.database);
+        }
+        // A rule with a pattern would hide the fault, but leave out keys with hash tags. No such
+        // rule is advised for an empty name.
+        let first = if stray.reach == Reach::List { &[][..] } else { &stray.first };
+        let keys = [first, &stray.name[..]];
         let advice = match is_curable {
             true => command::advice(placement, stray.database, &keys),
             false => "a script can use only one database: send this request outside of it".into(),

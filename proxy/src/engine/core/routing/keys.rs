@@ -8,6 +8,7 @@ use crate::engine::core::servers::table::{Route, Routes};
 use crate::engine::core::{Call, Core, Flow, NoRoute, is_reserved, runs_script};
 use crate::ids::SessionId;
 use crate::slots::SlotSet;
+use crate::topology::{GroupIndex, SlotState};
 use codis_conventions::slots::hash_tag;
 
 /// Where a request's keys are.
@@ -107,6 +108,14 @@ impl Core {
         self.routes.topology.placement.of_whole(database.into()).is_some()
     }
 
+    /// Whether a group may have keys of a database.
+    pub(crate) fn may_have_keys(&self, group: GroupIndex, database: u16) -> bool {
+        let topology = &self.routes.topology;
+        let whole = topology.placement.of_whole(database.into());
+        let state = whole.map(|slot| topology.slots[usize::from(slot)].state);
+        !matches!(state, Some(SlotState::Stable(home)) if home != group)
+    }
+
     /// The form of a learned command for a database. A module's command that needs all keys on one
     /// server can run in a whole database. The error is how the request was handled instead.
     pub(crate) fn learned_in(
@@ -121,10 +130,7 @@ impl Core {
         }
         let Some(text) = self.refusal(id) else { return Ok(id) };
         self.note_cross_slot(session, (id, database), [None, None], true);
-        let text = format!(
-            "{text}; keep the database on one server: codis-admin placement add --db {database} \
-             --whole"
-        );
+        let text = format!("{text}; {}", command::advice_for_modules(database));
         Err(self.reject(session, id, &text))
     }
 

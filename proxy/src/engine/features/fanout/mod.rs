@@ -502,7 +502,11 @@ fn all_lanes(
     session: SessionId,
     id: CommandId,
 ) -> Result<Vec<(u16, BackendId)>, Flow> {
-    let masters = core.masters();
+    let mut masters = core.masters();
+    // A flush goes to all, because other groups may have old copies of a whole database.
+    if matches!(id, ids::KEYS | ids::DBSIZE | ids::RANDOMKEY) {
+        masters.retain(|master| core.may_have_keys(master.group, core.sessions[session].database));
+    }
     if masters.is_empty() {
         return Err(core.refuse_nowhere(session, id));
     }

@@ -124,6 +124,7 @@ impl FanOuts {
             return core.park_until(session, until_us);
         }
         let epoch = core.routes.topology.epoch;
+        let database = core.sessions[session].database;
         let is_first = may_be_zero(request.arg(1));
         let given = match decimal(request.arg(1)).filter(|value| cursor::is_valid(*value)) {
             _ if is_first => None,
@@ -131,8 +132,8 @@ impl FanOuts {
             Some(value) => Cursor::decode(value, epoch, |epoch| self.history.groups_at(epoch)),
         };
         let cursor = match given {
-            Some(cursor) => self.group_at(core, cursor),
-            None => self.next_group(core, Pass::full(epoch), 0),
+            Some(cursor) => self.group_at(core, database, cursor),
+            None => self.next_group(core, database, Pass::full(epoch), 0),
         };
         let Some((cursor, master)) = cursor else {
             if core.routes.topology.groups.is_empty() {
@@ -166,28 +167,42 @@ impl FanOuts {
 
     /// Where a SCAN continues: at the group of its cursor, or at the next one if that group no
     /// longer exists.
-    fn group_at(&self, core: &Core, cursor: Cursor) -> Option<(Cursor, Master)> {
+    fn group_at(&self, core: &Core, database: u16, cursor: Cursor) -> Option<(Cursor, Master)> {
         let masters = core.masters();
         match masters.into_iter().find(|master| master.number == cursor.group) {
             Some(master) => Some((cursor, master)),
-            None => self.next_group(core, cursor.pass, cursor.group),
+            None => self.next_group(core, database, cursor.pass, cursor.group),
         }
     }
 
     /// The start of the next group that a pass visits after this one, or of the next pass.
-    fn next_group(&self, core: &Core, pass: Pass, after: u16) -> Option<(Cursor, Master)> {
-        let next = self.group_in(core, pass, after);
-        next.or_else(|| self.group_in(core, self.pass_after(core, pass)?, 0))
+    fn next_group(
+        &self,
+        core: &Core,
+        database: u16,
+        pass: Pass,
+        after: u16,
+    ) -> Option<(Cursor, Master)> {
+        let next = self.group_in(core, database, pass, after);
+        next.or_else(|| self.group_in(core, database, self.pass_after(core, pass)?, 0))
     }
 
     /// The start of the next group of a pass. A group that has joined meanwhile is left to the next
     /// pass, because all its slots have changed.
-    fn group_in(&self, core: &Core, pass: Pass, after: u16) -> Option<(Cursor, Master)> {
+    fn group_in(
+        &self,
+        core: &Core,
+        database: u16,
+        pass: Pass,
+        after: u16,
+    ) -> Option<(Cursor, Master)> {
         let groups = self.history.groups_at(pass.epoch);
         let has_joined = |number| groups.is_some_and(|all| all.binary_search(&number).is_err());
         let masters = core.masters().into_iter().filter(|master| !has_joined(master.number));
         let mut later = masters.filter(|master| master.number > after);
-        let master = later.find(|master| self.visits(core, pass, master.group))?;
+        let master = later.find(|master| {
+            core.may_have_keys(master.group, database) && self.visits(core, pass, master.group)
+        })?;
         Some((Cursor { pass, group: master.number, server: 0 }, master))
     }
 
@@ -258,9 +273,12 @@ impl FanOuts {
         let (session, lane) = (self.fans[fan as usize].session, self.fans[fan as usize].lane);
         self.add_keys(core, &mut scan, lane.database, keys);
         let (next, goes_on) = match server {
-            0 => match self.group_in(core, cursor.pass, cursor.group) {
+            0 => match self.group_in(core, lane.database, cursor.pass, cursor.group) {
                 Some((next, _)) => (Some(next), (scan.found as u64) < scan.count),
-                None => (self.next_group(core, cursor.pass, cursor.group).map(|it| it.0), false),
+                None => (
+                    self.next_group(core, lane.database, cursor.pass, cursor.group).map(|it| it.0),
+                    false,
+                ),
             },
             server => {
                 let next = Cursor { server, ..cursor };
@@ -272,7 +290,7 @@ impl FanOuts {
             && core.is_open(session)
             && held_back(core, ids::SCAN, FanOut::Scan).is_none();
         if let Some((next, master)) =
-            next.filter(|_| may_go_on).and_then(|next| self.group_at(core, next))
+            next.filter(|_| may_go_on).and_then(|next| self.group_at(core, lane.database, next))
             && let backend = core.lane_to(master.server, lane)
             && core.backends[backend].takes_requests()
             && !core.is_full(backend)
