@@ -347,8 +347,9 @@ fn uses(client: &mut codis_testbed::Client, key: &str) -> i64 {
 #[test]
 fn requests_of_a_no_touch_client_do_not_touch_keys_if_the_server_supports_it() {
     let servers = || {
-        let args = ["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"];
-        let args = args.map(str::to_owned).to_vec();
+        // A count would decay when a minute ends.
+        let args = "--maxmemory-policy allkeys-lfu --lfu-log-factor 0 --lfu-decay-time 0";
+        let args = args.split(' ').map(str::to_owned).collect();
         Redis::start_with(RedisOptions { args, ..RedisOptions::default() })
     };
     let cluster = Cluster::over(vec![servers(), servers()], |options| options);

@@ -97,7 +97,11 @@ fn raising_the_version_changes_no_route_and_no_setting() {
             assert_eq!(settings(&after), settings(before));
             let fails_over = after.topology().groups.iter().any(|group| group.failing_over);
             if before.version() == codis_state::version::V4 && !fails_over {
-                return assert_eq!(after.topology(), before.topology());
+                let mut expected = before.topology().clone();
+                if let Some(rules) = &mut expected.rules {
+                    (rules.checks_functions, expected.epoch) = (true, expected.epoch + 1);
+                }
+                return assert_eq!(*after.topology(), expected);
             }
             // The only news for proxies are the rules, run ids and failovers. One epoch begins.
             let report = pb::ScriptKeys::Report.into();
