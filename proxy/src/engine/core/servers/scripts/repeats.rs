@@ -6,8 +6,8 @@
 //! - The call is all that its session has sent, and the session waits for the reply. After NOSCRIPT
 //!   the call is sent again with its text, and nothing has overtaken it.
 //! - The text is in the same batch of output, so the server reads both at once. A flush can come
-//!   between them only if it reads the batch in pieces. The client then gets an error, unless it has
-//!   sent nothing since.
+//!   between them only if it reads the batch in pieces. The client then gets an error, unless it
+//!   has sent nothing since.
 
 use super::checks::Checked;
 use super::{digest, replaced};
