@@ -176,7 +176,9 @@ fn a_master_that_shuts_down_is_replaced_while_it_waits_and_no_read_fails() {
     if master.client().run("CONFIG SET shutdown-timeout 3600").error().is_some() {
         return codis_testbed::not_applicable("servers before Redis 7.0 exit at once");
     }
-    assert_eq!(master.client().run("CONFIG SET repl-diskless-sync-delay 0"), Value::ok());
+    // A PING after the takeover would add to the master's offset.
+    let settings = "CONFIG SET repl-diskless-sync-delay 0 repl-ping-replica-period 3600";
+    assert_eq!(master.client().run(settings), Value::ok());
     for address in [replica.address(), hung.address()] {
         bed.admin.run(&format!("group add --gid 1 --addr {address}"));
         bed.admin.run(&format!("group sync --addr {address} --confirm"));

@@ -81,7 +81,9 @@ fn a_function_is_checked_as_a_script_is_and_clients_see_their_own_library() {
     assert_eq!(client.call(&restore), Value::ok());
     for client in &mut bed.clients() {
         let error = put(client, 2).error().unwrap_or_default();
-        assert!(error.contains("script: put, on @user_function:5; give them"), "{error}");
+        // Valkey does not name the function.
+        let has_line = error.contains("on @user_function:5; give them");
+        assert!(has_line && !error.contains("__codis_"), "{error}");
         client.run("MULTI");
         put(client, 2);
         assert!(is_refused(&client.run("EXEC").items()[0]));
@@ -100,12 +102,14 @@ fn a_function_is_checked_as_a_script_is_and_clients_see_their_own_library() {
 #[test]
 fn a_library_without_checks_runs_and_status_names_it_until_it_is_loaded_again() {
     let Some(bed) = start() else { return };
+    let (mut client, load) = (bed.proxies[0].client(), ["FUNCTION", "LOAD", "REPLACE", LIBRARY]);
+    assert_eq!((client.call(&load).error(), put(&mut client, 1).error()), (None, None));
+    // The proxy still believes that the function has a twin.
     for [master, _] in &bed.servers {
-        assert_eq!(master.client().call(&["FUNCTION", "LOAD", LIBRARY]).error(), None);
+        assert_eq!(master.client().call(&load).error(), None);
     }
-    let mut client = bed.proxies[0].client();
     assert_eq!(put(&mut client, 2).items(), [1, 1, 1].map(Value::Integer));
     eventually("status names it", || problems(&bed, "ScriptUnchecked").contains("script put of"));
-    assert_eq!(client.call(&["FUNCTION", "LOAD", "REPLACE", LIBRARY]).error(), None);
+    assert_eq!(client.call(&load).error(), None);
     assert!(is_refused(&put(&mut client, 2)));
 }

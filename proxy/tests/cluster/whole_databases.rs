@@ -51,6 +51,26 @@ fn a_whole_database_acts_as_one_redis_and_an_older_rule_keeps_its_meaning() {
 }
 
 #[test]
+fn keys_are_listed_and_counted_at_their_places_in_a_transaction() {
+    let bed = Bed::start(1);
+    bed.admin.run("placement add --db 0 --whole");
+    let (mut client, mut single) = (bed.proxies[0].client(), bed.servers[0][1].client());
+    let look = ["DBSIZE", "keys *", "RANDOMKEY"];
+    let queue = [&["MULTI"][..], &look, &["SET a 1"], &look, &["FLUSHDB"], &look, &["EXEC"]];
+    for hello in ["HELLO 2", "HELLO 3"] {
+        let [found, expected] = [&mut client, &mut single].map(|it| {
+            it.run(hello);
+            it.pipeline(&queue.concat())
+        });
+        assert_eq!(found, expected);
+    }
+    client.pipeline(&["MULTI", "DBSIZE"]);
+    bed.admin.run("placement remove --db 0");
+    let error = client.run("EXEC").error().unwrap_or_default();
+    assert!(error.ends_with("database 0 is no longer on one server"), "{error}");
+}
+
+#[test]
 fn a_search_index_works_in_a_whole_database_and_keeps_it_on_its_server() {
     if !Path::new(REDISEARCH).exists() || std::env::var_os("CODIS_TEST_SERVER").is_some() {
         return not_tested("search indexes; they need Debian's redis-redisearch and its server");

@@ -11,7 +11,7 @@
 //! each server runs its part ([`parts`]).
 //!
 //! Writes that concern every server (FLUSHDB, FUNCTION LOAD) run on each server, in their place in
-//! the queue.
+//! the queue. KEYS and DBSIZE keep their places in a whole database ([`listing`]).
 //!
 //! Other requests that concern no slot (PING, PUBLISH, INFO, DBSIZE) are not sent with the
 //! transaction. They run after the server has answered EXEC, as if they came right after it. Their
@@ -23,6 +23,7 @@
 
 mod division;
 mod exec;
+mod listing;
 mod parts;
 mod queue;
 mod scripts;
@@ -132,7 +133,7 @@ pub(crate) enum Later {
 
 /// Whether a request is queued for every server.
 fn concerns_all(command: CommandId) -> bool {
-    matches!(command.command().route, Route::FanOut(_))
+    matches!(command.command().route, Route::FanOut(_)) && !listing::is_listing(command)
 }
 
 impl Replay {

@@ -1,5 +1,6 @@
 //! Requests between MULTI and EXEC.
 
+use super::listing::{self, is_listing};
 use super::{Item, Queued, Transaction, Transactions, concerns_all};
 use crate::command::{self, CommandId, FanOut, Flags, Local, Route, Sort, ids};
 use crate::engine::core::routing::walk;
@@ -53,6 +54,7 @@ impl Transactions {
             Route::FanOut(what) if command.flags.intersects(Flags::WRITE) => {
                 self.queue_fan_out(core, call, what)
             }
+            Route::FanOut(_) if is_listing(id) => self.queue_listing(core, call),
             Route::Local(_) | Route::Publish | Route::FanOut(_) | Route::Unsupported => {
                 self.queue_after(core, call)
             }
@@ -145,6 +147,20 @@ impl Transactions {
         })
     }
 
+    fn queue_listing(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
+        // Such a user may not see the reserved keys; see `queue_fan_out`.
+        let acts = core.sessions[session].flags.contains(SessionFlags::ACTS);
+        if acts || !core.is_whole(self.next_database(core, session)) {
+            return self.queue_after(core, call);
+        }
+        let bytes = listing::request_for(request);
+        self.enqueue_request(core, session, id, bytes.len(), |transaction| {
+            transaction.has_keyless = true;
+            transaction.add(id, &bytes);
+        })
+    }
+
     fn queue_select(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
         let Call { session, id, request } = call;
         let databases = core.settings.databases;
@@ -173,9 +189,10 @@ impl Transactions {
 pub(super) fn refusal_of_queue(core: &Core, transaction: &Transaction) -> Option<String> {
     let mut for_all = transaction.commands().filter(|command| concerns_all(*command));
     let mut refusal = for_all.find_map(|command| core.refusal(command));
-    if transaction.commands().any(CommandId::is_of_database) {
+    let needs_whole = |id: CommandId| id.is_of_database() || is_listing(id);
+    if transaction.commands().any(needs_whole) {
         transaction.each(|item| match item {
-            Item::Request(id, _, database) if id.is_of_database() && !core.is_whole(database) => {
+            Item::Request(id, _, database) if needs_whole(id) && !core.is_whole(database) => {
                 refusal = Some(format!("database {database} is no longer on one server"));
             }
             _ => {}
