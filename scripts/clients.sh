@@ -19,6 +19,8 @@ given=${1:-}
 all=loadtest/clients/applications
 # The servers for the programs in $all/recent.
 recent_release=redis-8.8
+# How long a program may run.
+limit_s=150
 read -ra selected <<<"${CODIS_CLIENTS_PROGRAMS:-}"
 # Some programs import others, which must leave no files in the repository.
 export PYTHONDONTWRITEBYTECODE=1
@@ -112,7 +114,7 @@ describe() {
     *.php) command=(php "$1") ;;
     *.rb) command=(ruby "$1") ;;
     esac
-    command=(timeout 150 "${command[@]}" "$address")
+    command=(timeout "$limit_s" "${command[@]}" "$address")
 }
 
 # Records the result of the program `name`, and prints the text. A failure also shows its output.
@@ -129,7 +131,7 @@ record() {
 # Runs these test programs against `address`. Every one must work. Only where keys may be on several
 # servers, those in refused.txt need not.
 every_program_must_work() {
-    local file name command known
+    local file name command known code
     for file in "$@"; do
         describe "$file"
         known=
@@ -137,10 +139,14 @@ every_program_must_work() {
             known=$(sed -n "s/^$name: //p" $all/refused.txt)
         # In the background, so that a signal ends it at once.
         "${command[@]}" 0 >"$folder/$setup.output" 2>&1 &
-        if wait $!; then
+        code=0
+        wait $! || code=$?
+        if [ $code = 0 ]; then
             record works "works${known:+, although it is listed as refused: $known}"
         elif [ -n "$known" ]; then
             record refused "does not work: $known"
+        elif [ $code = 124 ]; then
+            record fails "has not ended within $limit_s s:"
         else
             record fails "fails:"
         fi

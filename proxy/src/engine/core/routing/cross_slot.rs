@@ -7,7 +7,7 @@
 //! displace them.
 
 use crate::command::{self, CommandId, ids};
-use crate::engine::core::servers::scripts::Caller;
+use crate::engine::core::servers::scripts::ScriptCall;
 use crate::engine::core::{Core, InFlight};
 use crate::ids::SessionId;
 use crate::lua::stray::{Reach, Stray};
@@ -186,10 +186,11 @@ impl Core {
     #[cold]
     pub(crate) fn note_unchecked(
         &mut self,
-        (session, id, database): Caller,
+        call: ScriptCall<'_>,
         script: &[u8],
         doubt: ScriptDoubt,
     ) {
+        let ScriptCall { session, id, database, .. } = call;
         if self.is_whole(database) {
             return;
         }

@@ -243,7 +243,7 @@ impl Core {
     ) -> Option<Substitute> {
         let known = self.known_script(call, digest)?;
         if known.analysis.doubt != ScriptDoubt::None {
-            self.note_unchecked(call.caller(), hex(&digest).as_bytes(), known.analysis.doubt);
+            self.note_unchecked(call, hex(&digest).as_bytes(), known.analysis.doubt);
         }
         let (checks, placement) = (&mut self.scripts.checks, &self.routes.topology.placement);
         let marked = known.analysis.marked.as_ref()?;

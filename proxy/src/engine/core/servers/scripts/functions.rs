@@ -4,11 +4,10 @@
 //! function. A library that has reached the servers in another way has no twins. So a shard reads
 //! the list of functions from each master that it calls them on.
 
-use super::{Caller, ScriptCall, replaced};
+use super::{ScriptCall, replaced};
 use crate::command::{CommandId, ids};
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
-use crate::engine::core::{Core, InFlight, Kind, Lane};
-use crate::ids::{BackendId, SessionId};
+use crate::engine::core::{Core, Kind, Lane};
 use crate::lua::library::{self, TWIN};
 use crate::resp::{Request, encode, read};
 use crate::topology::ScriptKeys;
@@ -22,9 +21,6 @@ const REFRESH_US: u64 = 1_000_000;
 
 /// How many names a list remembers as missing.
 const MISSING_MAX: usize = 1024;
-
-/// The error for an unknown function.
-pub(super) const NO_FUNCTION: &[u8] = b"-ERR Function not found";
 
 /// What a master has under the name of a function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,9 +41,6 @@ pub(super) struct Functions {
     listed_us: u64,
     /// The name that a new list is being read for.
     asked_for: Option<Vec<u8>>,
-    /// A call that was sent again without checks, and who made it. The next list shows whether it
-    /// has run.
-    retried: Option<(Vec<u8>, Caller)>,
 }
 
 impl Functions {
@@ -122,11 +115,6 @@ impl Core {
             known.missing += usize::from(!known.forms.contains_key(&name));
             known.forms.entry(name).or_insert(form);
             known.listed_us = self.now_us;
-            if let Some((name, caller)) = known.retried.take()
-                && known.forms.get(&name) == Some(&Form::Plain)
-            {
-                self.note_unchecked(caller, &name, ScriptDoubt::PlainLibrary);
-            }
         }
         self.wake_parked();
     }
@@ -148,33 +136,11 @@ impl Core {
         let known = self.scripts.functions.get(&group);
         let form = known.and_then(|known| known.forms.get(&name.to_ascii_lowercase()));
         if form == Some(&Form::Plain) {
-            self.note_unchecked(call.caller(), name, ScriptDoubt::PlainLibrary);
+            self.note_unchecked(call, name, ScriptDoubt::PlainLibrary);
             return None;
         }
         let context = self.context(group, call, |context, rules| context.for_function(rules));
         Some(replaced(request, [request.arg(0), &[TWIN, name].concat()], 0, &[context]))
-    }
-
-    /// The client's own call, to send after a server has not found the twin. A library without
-    /// twins may have arrived since the list was read.
-    pub(super) fn call_without_twin(
-        &mut self,
-        backend: BackendId,
-        entry: &InFlight,
-        session: SessionId,
-    ) -> Option<Vec<u8>> {
-        if !self.checks_functions() {
-            return None;
-        }
-        let (name, again) = self.with_sent(backend, entry, |sent| {
-            let name = sent.arg(1).strip_prefix(TWIN).filter(|name| !name.starts_with(TWIN))?;
-            Some((name.to_ascii_lowercase(), replaced(sent, [sent.arg(0), name], 1, &[])))
-        })??;
-        let group = self.backends[backend].group;
-        let caller = (session, entry.command, self.sessions.get(session)?.database);
-        self.scripts.functions.entry(group).or_default().retried = Some((name.clone(), caller));
-        self.ask_for_functions(group, name);
-        Some(again)
     }
 
     /// FUNCTION LOAD or FUNCTION RESTORE with checks in its libraries. They get them with one group

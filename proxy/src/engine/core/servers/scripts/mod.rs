@@ -50,15 +50,6 @@ pub(crate) struct ScriptCall<'a> {
     pub(crate) database: u16,
 }
 
-/// The session, the command and the database of a call.
-pub(crate) type Caller = (SessionId, CommandId, u16);
-
-impl ScriptCall<'_> {
-    fn caller(self) -> Caller {
-        (self.session, self.id, self.database)
-    }
-}
-
 /// A request to send in place of a client's call.
 pub(crate) struct Replacement {
     pub(crate) bytes: Vec<u8>,

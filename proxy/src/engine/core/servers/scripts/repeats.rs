@@ -10,11 +10,10 @@
 //!   has sent nothing since.
 
 use super::checks::Checked;
-use super::functions::NO_FUNCTION;
 use super::{digest, replaced};
 use crate::command::{CommandId, ids};
 use crate::engine::core::{Body, Core, InFlight, Kind};
-use crate::ids::{BackendId, SessionId};
+use crate::ids::BackendId;
 use crate::resp::encode;
 use codis_state::scripts::SCRIPTS_MAX;
 
@@ -80,7 +79,7 @@ impl Core {
         self.scripts.flushes_until_us = self.now_us + AFTER_FLUSH_US;
     }
 
-    /// Handles an error, if it is NOSCRIPT for a client's EVAL, or says that a twin is missing.
+    /// Handles an error, if it is NOSCRIPT for a client's EVAL.
     #[cold]
     pub(crate) fn after_lost_script(
         &mut self,
@@ -92,25 +91,22 @@ impl Core {
         else {
             return None;
         };
-        let again = match entry.command {
-            ids::EVAL | ids::EVAL_RO if reply.starts_with(NOSCRIPT) => {
-                let again = self.with_sent(backend, entry, |sent| {
-                    let checked = self.scripts.checks.sent(&digest(sent.arg(1))?);
-                    let name = entry.command.command().name.as_bytes();
-                    Some(checked.map(|checked| replaced(sent, [name, &checked.body], 0, &[])))
-                })??;
-                self.forget_loaded(backend);
-                again.filter(|_| self.may_send_again(backend, session, sequence))
-            }
-            ids::FCALL | ids::FCALL_RO
-                if reply.starts_with(NO_FUNCTION)
-                    && self.may_send_again(backend, session, sequence) =>
-            {
-                Some(self.call_without_twin(backend, entry, session)?)
-            }
-            _ => return None,
-        };
-        let Some(again) = again else {
+        if !matches!(entry.command, ids::EVAL | ids::EVAL_RO) || !reply.starts_with(NOSCRIPT) {
+            return None;
+        }
+        let again = self.with_sent(backend, entry, |sent| {
+            let checked = self.scripts.checks.sent(&digest(sent.arg(1))?);
+            let name = entry.command.command().name.as_bytes();
+            Some(checked.map(|checked| replaced(sent, [name, &checked.body], 0, &[])))
+        })??;
+        self.forget_loaded(backend);
+        let is_last =
+            self.sessions.get(session).is_some_and(|it| it.next == sequence.wrapping_add(1));
+        // A handover or a promotion waits only for what was sent before it began.
+        let target = &self.backends[backend];
+        let is_safe =
+            is_last && self.routes.is_steady && target.takes_requests() && !target.retired;
+        let Some(again) = again.filter(|_| is_safe) else {
             return Some(Retry::Failed(encode::error(
                 "ERR the script has not run, because the server has just lost its scripts: send \
                  it again",
@@ -122,14 +118,5 @@ impl Core {
         }
         self.push(backend, *entry, Body::Copy(&again));
         Some(Retry::Sent)
-    }
-
-    /// Whether nothing has overtaken a request that is sent again now.
-    fn may_send_again(&self, backend: BackendId, session: SessionId, sequence: u32) -> bool {
-        let is_last =
-            self.sessions.get(session).is_some_and(|it| it.next == sequence.wrapping_add(1));
-        // A handover or a promotion waits only for what was sent before it began.
-        let target = &self.backends[backend];
-        is_last && self.routes.is_steady && target.takes_requests() && !target.retired
     }
 }

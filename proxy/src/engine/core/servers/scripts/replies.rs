@@ -1,7 +1,6 @@
 //! Turns the replies of scripts with checks into those of the clients' scripts, and records what
 //! the checks have found.
 
-use super::functions::NO_FUNCTION;
 use super::{digest, runs_script};
 use crate::command::ids;
 use crate::engine::core::connections::backend::Loaded;
@@ -19,6 +18,9 @@ const BEFORE_DIGEST: [&[u8]; 2] = [b" script: ", b"(call to f_"];
 
 /// What precedes the number of a line, in a script and in a function.
 const BEFORE_LINE: [&[u8]; 2] = [b"user_script:", b"user_function:"];
+
+/// The error for an unknown function.
+const NO_FUNCTION: &[u8] = b"-ERR Function not found";
 
 impl Backend {
     /// Whether a script with checks was ever called on it.
