@@ -100,6 +100,14 @@ class Release:
             print(succeed("kubectl", "get", "pods", "--output=wide"), self.status().stdout)
             raise
 
+    def remove_lost_proxies(self) -> bool:
+        """Does what `status` advises. Returns whether there was none."""
+        models = [it["model"] for it in self.admin("proxy list")["proxies"]]
+        lost = [it["token"] for it in models if "lost" in it["presence"].lower()]
+        for token in lost:
+            self.admin(f"proxy remove --token {token} --force --confirm")
+        return not lost
+
     def admin(self, line: str) -> Any:
         done = self.members()[0].container.run("codis-admin", "--json", *line.split())
         assert done.returncode == 0, done.stdout + done.stderr

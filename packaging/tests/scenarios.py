@@ -318,7 +318,11 @@ def installs_and_uninstalls_without_helm() -> None:
     eventually("no master waits for a successor", lambda: not release.servers())
 
     succeed("kubectl", "apply", *files)
-    release.settle()
+    eventually("the pods are back", release.are_pods_ready)
+    # The members may have stopped before the old proxies could tell them of their own end.
+    eventually(
+        "all is well", lambda: release.remove_lost_proxies() and not release.status().returncode
+    )
     assert_filled(release)
     # The deletion of a namespace leaves the Services until the pods are gone.
     succeed("kubectl", "delete", "statefulsets", "--all")
