@@ -102,14 +102,12 @@ fn a_function_is_checked_as_a_script_is_and_clients_see_their_own_library() {
 #[test]
 fn a_library_without_checks_runs_and_status_names_it_until_it_is_loaded_again() {
     let Some(bed) = start() else { return };
-    let (mut client, load) = (bed.proxies[0].client(), ["FUNCTION", "LOAD", "REPLACE", LIBRARY]);
-    assert_eq!((client.call(&load).error(), put(&mut client, 1).error()), (None, None));
-    // The proxy still believes that the function has a twin.
     for [master, _] in &bed.servers {
-        assert_eq!(master.client().call(&load).error(), None);
+        assert_eq!(master.client().call(&["FUNCTION", "LOAD", LIBRARY]).error(), None);
     }
+    let mut client = bed.proxies[0].client();
     assert_eq!(put(&mut client, 2).items(), [1, 1, 1].map(Value::Integer));
     eventually("status names it", || problems(&bed, "ScriptUnchecked").contains("script put of"));
-    assert_eq!(client.call(&load).error(), None);
+    assert_eq!(client.call(&["FUNCTION", "LOAD", "REPLACE", LIBRARY]).error(), None);
     assert!(is_refused(&put(&mut client, 2)));
 }
