@@ -6,6 +6,7 @@
 --                    and is empty if nothing is to be checked.
 --   __codis_state    nil, until a key needs more than that pattern
 -- `__codis_keys` stands for the declared keys, and `__codis_rules` for `Placement::in_lua`.
+-- `__codis_reserved` and `__codis_kept` stand for the lists in `codis_conventions::reserved`.
 --
 -- A script creates its functions anew in each call. So there are few, and they share few locals.
 
@@ -198,10 +199,47 @@ local function __codis_request(...)
 end
 
 --- function
+-- Runs a request as if the server had no reserved keys.
+local function __codis_without_reserved(call, ...)
+  local command = type((...)) == 'string' and (...):lower()
+  if command == 'flushdb' then
+    local kept = {}
+    for _, key in ipairs({ __codis_kept }) do
+      local dump = redis.pcall('dump', key)
+      if type(dump) == 'string' then kept[#kept + 1] = { key, redis.call('pttl', key), dump } end
+    end
+    local reply = call(...)
+    for _, it in ipairs(reply.ok and kept or {}) do
+      redis.call('restore', it[1], math.max(it[2], 0), it[3])
+    end
+    return reply
+  end
+  local is_list = command == 'keys' or command == 'scan'
+  if not is_list and command ~= 'dbsize' and command ~= 'randomkey' then return call(...) end
+  local reply, names, reserved = call(...), { __codis_reserved }, {}
+  if type(reply) == 'table' and reply.err then return reply end
+  for _, key in ipairs(names) do reserved[key] = true end
+  if is_list then
+    local keys = command == 'keys' and reply or reply[2]
+    for i = #keys, 1, -1 do
+      if reserved[keys[i]] then table.remove(keys, i) end
+    end
+    return reply
+  end
+  local count = tonumber(redis.pcall('exists', unpack(names))) or 0
+  if command == 'dbsize' then return reply - count end
+  if count == redis.pcall('dbsize') then return reply and false end
+  for _ = 1, 10000 do
+    if not reserved[reply] then break end
+    reply = call(...)
+  end
+  return reply
+end
+
 local function __codis_function(call, protected)
   return function(...)
     local text = __codis_command(...)
-    if not text then return call(...) end
+    if not text then return __codis_without_reserved(call, ...) end
     if protected then return { err = 'ERR ' .. text } end
     error(text, 2)
   end

@@ -33,6 +33,10 @@ const KEYS: Value<'_> = Value::Global(b"KEYS");
 /// The commands that scripts commonly get ids from.
 const COUNTERS: [CommandId; 5] = [ids::INCR, ids::INCRBY, ids::DECR, ids::DECRBY, ids::HINCRBY];
 
+/// The commands that would see or remove reserved keys.
+const OF_ALL_KEYS: [CommandId; 5] =
+    [ids::KEYS, ids::SCAN, ids::DBSIZE, ids::RANDOMKEY, ids::FLUSHDB];
+
 /// The checks of a script, and what else its text needs.
 #[derive(Debug)]
 pub(super) struct Plan {
@@ -86,7 +90,8 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
         let is_protected = facts.callers[mention].is_protected;
         // A single literal may have no parentheses around it.
         let is_bare = matches!(&call.arguments[..], [only] if !only.is_open);
-        if !of_arguments.is_empty() && (is_protected || call.is_indirect || is_bare) {
+        let is_of_all = command_of(&call.arguments).is_some_and(|id| OF_ALL_KEYS.contains(&id));
+        if is_of_all || !of_arguments.is_empty() && (is_protected || call.is_indirect || is_bare) {
             checks.push((call.callee.span.clone(), Check::Function { is_protected }));
         } else {
             checks.extend(of_arguments);
@@ -234,8 +239,8 @@ fn reaches_further(id: CommandId, arguments: &[Expression<'_>]) -> bool {
     };
     let has_such_options = |from: usize| arguments.iter().skip(from).any(may_name_keys);
     match id {
-        ids::KEYS | ids::SCAN | ids::DBSIZE | ids::RANDOMKEY => true,
-        ids::FLUSHDB | ids::FLUSHALL | ids::SWAPDB | ids::MOVE => true,
+        _ if OF_ALL_KEYS.contains(&id) => true,
+        ids::FLUSHALL | ids::SWAPDB | ids::MOVE => true,
         // DB.
         ids::COPY => arguments.len() > 4 || arguments.last().is_some_and(|last| last.is_open),
         // BY, GET and STORE.

@@ -69,7 +69,7 @@ fn every_name_that_may_not_be_declared_is_checked() {
         "local k, add = KEYS, table.insert add(k, 'a') redis.call(@request('del', unpack(k)))",
         "local k = ARGV[1] and KEYS or ARGV return redis.call('get', @key(k[1]))",
         "return _G.redis.call('get', @open(tostring(ARGV[1])))",
-        "@function(redis.call)'dbsize' redis.call(@request('keys', KEYS[1]))",
+        "@function(redis.call)'dbsize' @function(redis.call)('keys', KEYS[1])",
         "redis.call(@request('sort', KEYS[1], 'get', 'w*')) redis.call(@request('sort', 'a', f))",
         "return redis.call('get', @key(KEYS[1] or ARGV[1]))",
         "local rcall = redis.call return rcall('hget', @open(rcall('get', @key('a'))), 'f')",

@@ -7,6 +7,7 @@
 use super::origins::Origins;
 use super::plan::{Check, Checks, Plan};
 use super::tokens;
+use codis_conventions::reserved::{KEPT_KEYS, RESERVED_KEYS};
 use codis_state::placement::{Neighbours, Placement};
 use memchr::memmem;
 use std::cmp::Reverse;
@@ -17,7 +18,12 @@ use std::sync::LazyLock;
 static PARTS: LazyLock<Vec<(&str, Vec<u8>)>> = LazyLock::new(|| {
     let parts = include_str!("checks.lua").split("\n--- ").skip(1);
     let parts = parts.filter_map(|part| part.split_once('\n'));
-    parts.map(|(name, code)| (name, tokens::one_line(code.as_bytes()))).collect()
+    let list = |keys: &[&str]| format!("'{}'", keys.join("','"));
+    let line = |code: &str| {
+        let code = code.replace("__codis_reserved", &list(&RESERVED_KEYS));
+        tokens::one_line(code.replace("__codis_kept", &list(&KEPT_KEYS)).as_bytes())
+    };
+    parts.map(|(name, code)| (name, line(code))).collect()
 });
 
 /// A part of each loader. A user who may only call loaded scripts must not know its digest.

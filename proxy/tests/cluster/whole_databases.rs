@@ -51,7 +51,7 @@ fn a_whole_database_acts_as_one_redis_and_an_older_rule_keeps_its_meaning() {
 }
 
 #[test]
-fn keys_are_listed_and_counted_at_their_places_in_a_transaction() {
+fn keys_are_listed_in_transactions_and_scripts_as_on_one_redis() {
     let bed = Bed::start(1);
     bed.admin.run("placement add --db 0 --whole");
     let (mut client, mut single) = (bed.proxies[0].client(), bed.servers[0][1].client());
@@ -64,6 +64,16 @@ fn keys_are_listed_and_counted_at_their_places_in_a_transaction() {
         });
         assert_eq!(found, expected);
     }
+    let masters = bed.servers.each_ref().map(|[master, _]| master);
+    let are_fenced = || masters.map(|it| it.client().run("EXISTS __codis_fence__").integer());
+    eventually("the masters have reserved keys", || are_fenced() == [1, 1]);
+    let look = "redis.call('dbsize'), redis.call('KEYS', '*'), redis.pcall('randomkey'), \
+        redis.call('scan', 0, 'count', 100), redis.pcall('scan', 'x')";
+    let script = format!(
+        "return {{{look}, redis.call('set', 'a', 1), {look}, redis.call('flushdb'), {look}}}"
+    );
+    let [found, expected] = [&mut client, &mut single].map(|it| it.call(&["EVAL", &script, "0"]));
+    assert_eq!((found, are_fenced()), (expected, [1, 1]));
     client.pipeline(&["MULTI", "DBSIZE"]);
     bed.admin.run("placement remove --db 0");
     let error = client.run("EXEC").error().unwrap_or_default();
