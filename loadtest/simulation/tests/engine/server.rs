@@ -273,6 +273,12 @@ impl Conn {
                 self.tracked.get_or_insert_default();
                 Ok(b"+OK\r\n".to_vec())
             }
+            // A connection that tracks keys follows the protocol of its session.
+            (b"HELLO", 3..) if self.tracked.is_some() => {
+                self.resp3 = args[1] == b"3";
+                Ok(Reply::Map(vec![Reply::bulk("proto"), Reply::bulk(&args[1])])
+                    .to_bytes(self.resp3))
+            }
             (b"CLIENT", 3..) if args[1].eq_ignore_ascii_case(b"ID") => {
                 self.is_lent = true;
                 Ok(format!(":{}\r\n", self.id + 1).into_bytes())
