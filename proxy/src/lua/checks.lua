@@ -255,6 +255,9 @@ end
 --- end
 -- What follows the client's code, whose result is in `result`.
 local note = __codis_state and (__codis_state.note or __codis_state.remark)
+-- The proxy would take this error for the server's, and send the call again.
+local own = type(result) == 'table' and rawget(result, 'err')
+note = note or type(own) == 'string' and own:find('^%-?NOSCRIPT') and ''
 if note then return { { ok = '__codis_stray__ ' .. note }, result } end
 return result
 

@@ -334,3 +334,23 @@ fn a_loaded_script_runs_through_every_proxy_on_masters_that_have_never_had_it() 
         eventually("every shard forgets it", || !bed.clients().iter_mut().any(exists));
     }
 }
+
+#[test]
+fn a_script_whose_own_error_is_noscript_runs_once() {
+    let bed = Bed::start(1);
+    let mut client = bed.proxies[0].client();
+    for (key, end) in [("{a}returned", "return"), ("{a}raised", "error")] {
+        let script = format!(
+            "local n = redis.call('incr', KEYS[1]) redis.call('get', cjson.decode(ARGV[1])) \
+             if n % 4 == 0 then {end}({{err = 'NOSCRIPT No matching script.'}}) end return n"
+        );
+        for count in 1..=13 {
+            let reply = client.call(&["EVAL", &script, "1", key, "\"{a}\""]);
+            let is_right = match count % 4 {
+                0 => reply.error().is_some(),
+                _ => reply == Value::Integer(count),
+            };
+            assert!(is_right, "{end} {count}: {reply:?}");
+        }
+    }
+}

@@ -322,9 +322,9 @@ impl Engine {
     ) {
         let (explained, failed);
         let restored = self.core.reply_without_checks(backend, entry, reply);
-        let mut reply = restored.as_deref().unwrap_or(reply);
+        let (of_server, mut reply) = (reply, restored.as_deref().unwrap_or(reply));
         if reply[0] == b'-' {
-            match self.core.after_lost_script(backend, entry, reply) {
+            match self.core.after_lost_script(backend, entry, of_server) {
                 Some(Retry::Sent) => return,
                 Some(Retry::Failed(error)) => {
                     failed = error;

@@ -79,7 +79,7 @@ impl Core {
         self.scripts.flushes_until_us = self.now_us + AFTER_FLUSH_US;
     }
 
-    /// Handles an error, if it is NOSCRIPT for a client's EVAL.
+    /// Handles an error as the server has sent it, if it is NOSCRIPT for a client's EVAL.
     #[cold]
     pub(crate) fn after_lost_script(
         &mut self,
@@ -92,6 +92,10 @@ impl Core {
             return None;
         };
         if !matches!(entry.command, ids::EVAL | ids::EVAL_RO) || !reply.starts_with(NOSCRIPT) {
+            return None;
+        }
+        // A script that has raised this error has run. One that returns it wraps it.
+        if memchr::memmem::find(reply, b"user_script").is_some() {
             return None;
         }
         let again = self.with_sent(backend, entry, |sent| {
