@@ -2,6 +2,9 @@
 //!
 //! The header is read before a shard gets the connection, and no byte after it is. So TLS and the
 //! engine see an ordinary connection from the real client.
+//!
+//! Amazon's Network Load Balancer may send the header only with the client's first bytes, and puts
+//! one before its health checks too.
 
 use crate::clients::canonical;
 use proxy_header::{Error, ParseConfig, ProxyHeader};
@@ -12,7 +15,8 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-/// How long the header may take. The protocol asks for at least 3 s, to cover a retransmission.
+/// How long the header may take from its first byte. The protocol asks for at least 3 s, to cover a
+/// retransmission.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How many bytes are inspected at a time. Nearly all headers are shorter, and none exceeds 64 KB.
@@ -63,47 +67,79 @@ fn bits(address: IpAddr) -> (u128, u32) {
 pub enum Header {
     /// A valid header. It names no client if the load balancer itself connects.
     Read(OwnedFd, Option<SocketAddr>),
-    /// Nothing: the connection has ended, as after a health check.
+    /// Nothing: the connection has ended, as after a health check, or was never used.
     Nothing,
     /// No valid header, for this reason. The connection is closed.
     Invalid(String),
 }
 
-/// Reads the header from a connection that has just been accepted.
-pub async fn read_header(socket: OwnedFd) -> Header {
-    match tokio::time::timeout(HEADER_TIMEOUT, read(socket.into())).await {
-        Ok(Ok(header)) => header,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionReset => Header::Nothing,
-        Ok(Err(error)) => Header::Invalid(error.to_string()),
-        Err(_) => Header::Invalid(format!("it was not complete after {HEADER_TIMEOUT:?}")),
-    }
+/// Reads the header from a connection that has just been accepted. If `idle` ends before the first
+/// byte comes, the connection is closed like any idle one.
+pub async fn read_header(socket: OwnedFd, idle: impl Future<Output = ()>) -> Header {
+    let read = async {
+        let socket = std::net::TcpStream::from(socket);
+        socket.set_nonblocking(true)?;
+        let (mut stream, mut first) = (TcpStream::from_std(socket)?, [0]);
+        let has_begun = tokio::select! {
+            biased;
+            seen = stream.peek(&mut first) => seen? > 0,
+            () = idle => false,
+        };
+        if !has_begun {
+            return Ok(Header::Nothing);
+        }
+        let client = take_header(&mut stream).await?;
+        let socket = stream.into_std()?;
+        socket.set_nonblocking(false)?;
+        io::Result::Ok(Header::Read(socket.into(), client))
+    };
+    read.await.unwrap_or_else(|error| match error.kind() {
+        io::ErrorKind::ConnectionReset | io::ErrorKind::TimedOut => Header::Nothing,
+        _ => Header::Invalid(error.to_string()),
+    })
 }
 
-async fn read(socket: std::net::TcpStream) -> io::Result<Header> {
-    socket.set_nonblocking(true)?;
-    let mut stream = TcpStream::from_std(socket)?;
+/// Removes the header before an HTTP request, if there is one. Some load balancers check health
+/// without it.
+///
+/// # Errors
+/// The header is invalid, or the connection has failed.
+pub async fn skip_header(stream: &mut TcpStream) -> io::Result<()> {
+    let mut start = [0; 2];
+    stream.peek(&mut start).await?;
+    // No method of the admin pages begins like either version.
+    if matches!(&start, b"PR" | [b'\r', _]) {
+        take_header(stream).await?;
+    }
+    Ok(())
+}
+
+/// Reads a header that has begun to arrive, and returns the client that it names.
+async fn take_header(stream: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
+    let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
     let config = ParseConfig { include_tlvs: false, allow_v1: true, allow_v2: true };
     let (mut bytes, mut piece) = (Vec::new(), [0; PIECE_BYTES]);
-    loop {
-        let (taken, seen) = (bytes.len(), stream.peek(&mut piece).await?);
-        match (taken, seen) {
-            (0, 0) => return Ok(Header::Nothing),
-            (_, 0) => return Ok(Header::Invalid("the connection ended inside it".into())),
-            _ => bytes.extend_from_slice(&piece[..seen]),
-        }
-        match ProxyHeader::parse(&bytes, config) {
-            Ok((header, len)) => {
-                let client = header.proxied_address().map(|addresses| canonical(addresses.source));
-                stream.read_exact(&mut piece[..len.saturating_sub(taken)]).await?;
-                let socket = stream.into_std()?;
-                socket.set_nonblocking(false)?;
-                return Ok(Header::Read(socket.into(), client));
+    let read = async {
+        loop {
+            let (taken, seen) = (bytes.len(), stream.peek(&mut piece).await?);
+            if seen == 0 {
+                return Err(invalid("the connection ended inside it"));
             }
-            // All of these bytes belong to the header.
-            Err(Error::BufferTooShort) => stream.read_exact(&mut piece[..seen]).await?,
-            Err(_) => return Ok(Header::Invalid("its first bytes are something else".into())),
-        };
-    }
+            bytes.extend_from_slice(&piece[..seen]);
+            match ProxyHeader::parse(&bytes, config) {
+                Ok((header, len)) => {
+                    let client = header.proxied_address().map(|it| canonical(it.source));
+                    stream.read_exact(&mut piece[..len.saturating_sub(taken)]).await?;
+                    return Ok(client);
+                }
+                // All of these bytes belong to the header.
+                Err(Error::BufferTooShort) => stream.read_exact(&mut piece[..seen]).await?,
+                Err(_) => return Err(invalid("its first bytes are something else")),
+            };
+        }
+    };
+    let late = |_| Err(invalid(&format!("it was not complete after {HEADER_TIMEOUT:?}")));
+    tokio::time::timeout(HEADER_TIMEOUT, read).await.unwrap_or_else(late)
 }
 
 #[cfg(test)]

@@ -59,6 +59,8 @@ cut_reasons! {
     GaveUp: "gave_up",
     /// The proxy was nearly full, and this client had waited longest for a slow server.
     Crowded: "crowded",
+    /// It listened to keyspace notifications on the cluster port, and would now miss some.
+    NodesChanged: "nodes_changed",
 }
 
 /// What a port of the proxy appears to be.

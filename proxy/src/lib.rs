@@ -8,6 +8,7 @@
 pub mod balancers;
 pub mod cli;
 pub mod clients;
+pub mod cluster_slots;
 pub mod command;
 pub mod compat;
 pub mod config;

@@ -145,7 +145,7 @@ fn serve(
 
     let (control, inbox) = unbounded_channel();
     let listed = link.as_ref().map(control::Link::peers).unwrap_or_default();
-    let view = Arc::new(View::new(&facts.peer, &listed, Standing::Serving));
+    let view = Arc::new(View::new(&facts.peer, &listed, Standing::default()));
     let parts = Parts { config: &config, topology: &topology, view, driver, tls, places, control };
     let shards =
         start_shards(&parts, listening.clients, &bearer(&facts.token.get(), facts.process))?;

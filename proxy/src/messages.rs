@@ -101,6 +101,17 @@ impl Survey {
     }
 }
 
+/// The subscriptions that all shards are asked for.
+#[derive(Debug)]
+pub enum Census {
+    /// Those of the channels that match this pattern.
+    Matching(Vec<u8>),
+    /// Those of these channels.
+    Named(BTreeSet<Vec<u8>>),
+    /// Those of patterns.
+    Patterns,
+}
+
 /// Takes each reply of a survey, with the address of its master.
 pub type SurveyReplies = mpsc::UnboundedSender<(Address, Vec<u8>)>;
 
@@ -162,6 +173,8 @@ pub enum ShardMessage {
     },
     /// A client to which sessions of this shard redirect their tracking has disconnected.
     RedirectLost(u64),
+    /// Reply with the channels or patterns, each with its number of subscribers.
+    Subscribers(Arc<Census>, oneshot::Sender<Vec<(Vec<u8>, u64)>>),
     /// Reply with the sessions.
     Clients(oneshot::Sender<Vec<ClientInfo>>),
     /// Close the sessions that match, and reply with their number.
@@ -356,6 +369,8 @@ pub enum Question {
     InfoOfNode,
     /// `CONFIG GET pattern ...` on the cluster port.
     ConfigGetOfNode,
+    /// `PUBSUB CHANNELS`, `NUMSUB` or `NUMPAT` on the cluster port.
+    Subscribers,
     /// `CLIENT LIST [...]`
     ClientList,
     /// Whether a client with the id in the only argument exists; used by `CLIENT TRACKING ON

@@ -5,6 +5,7 @@
 //! of those that serve. A [`View`] follows from that list alone, so all proxies show the same.
 
 use crate::address::{host_port, join};
+use crate::cluster_slots::Share;
 use crate::config::ProxyConfig;
 use crate::listening::Listening;
 use crate::topology::Process;
@@ -14,9 +15,6 @@ use sha1::{Digest, Sha1};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
-
-/// The number of slots in Redis Cluster. They have nothing to do with the product's slots.
-pub const CLUSTER_SLOTS: usize = 16_384;
 
 /// An address that clients are told.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +36,15 @@ impl Endpoint {
         hex(&Sha1::digest(self.to_string()))
     }
 
-    fn is_loopback(&self) -> bool {
+    /// Whether the host is an IPv6 address.
+    #[must_use]
+    pub fn is_ipv6(&self) -> bool {
+        self.host.contains(':')
+    }
+
+    /// Whether only its own machine can reach it.
+    #[must_use]
+    pub fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 }
@@ -50,16 +56,13 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Whether this proxy's addresses go on being served.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
-    /// They do, by this process or by one that has replaced it.
-    Serving,
-    /// The proxy stops.
-    Leaving {
-        /// Whether the list comes from the leader, so that the other proxies have it too.
-        is_current: bool,
-    },
+/// The state of this proxy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Standing {
+    /// It stops, and no process has replaced it at its addresses.
+    pub is_leaving: bool,
+    /// Its list comes from the leader, so the other proxies have it too.
+    pub is_current: bool,
 }
 
 /// See the module's documentation.
@@ -71,6 +74,9 @@ pub struct View {
     pub node: Option<Endpoint>,
     /// The cluster ports that have slots, the oldest first. Not empty if there is a `node`.
     pub nodes: Vec<Endpoint>,
+    /// The slots whose keys this node answers for. All, while a proxy before release 0.5 may
+    /// run, until this one stops.
+    pub share: Share,
     /// This proxy's Sentinel port.
     pub sentinel: Option<Endpoint>,
     /// The Sentinel ports of the other proxies.
@@ -79,11 +85,11 @@ pub struct View {
     pub master: Option<Endpoint>,
     /// Whether this proxy stops.
     pub is_leaving: bool,
-    /// Whether it stops, and all proxies show a cluster without it.
+    /// Whether requests for the slots of other nodes get MOVED. All nodes must agree on the slots.
     pub redirects: bool,
     /// If it stops: the best proxies for its clients without TLS, and for those with TLS.
     pub refuges: [Vec<Endpoint>; 2],
-    /// Whether a proxy before release 0.5 may run, which cannot check short cursors.
+    /// Whether a proxy before release 0.5 may run. It cannot check short cursors, and owns no keys.
     pub needs_long_cursors: bool,
     /// The replicas that serve reads.
     pub replicas: Vec<Process>,
@@ -93,21 +99,33 @@ impl View {
     /// The view of the proxy `me`. Where the list has no fitting proxy, `me` takes the part.
     #[must_use]
     pub fn new(me: &Peer, list: &Peers, standing: Standing) -> Self {
+        let Standing { is_leaving, is_current } = standing;
         // Without the leader, nobody else takes this proxy off the list.
-        let is_gone = standing == Standing::Leaving { is_current: false };
+        let is_gone = is_leaving && !is_current;
         let peers: Vec<&Peer> = list.peers.iter().filter(|peer| !is_gone || *peer != me).collect();
         let all = |address: &dyn Fn(&Peer) -> &str| endpoints(me, &peers, address);
         let (node, sentinel) =
             (Endpoint::parse(&me.cluster_addr), Endpoint::parse(&me.sentinel_addr));
-        let mut view = Self { number: list.number, ..Self::default() };
-        view.is_leaving = standing != Standing::Serving;
+        let mut view = Self { number: list.number, is_leaving, ..Self::default() };
+        let has_older_leader = list.number > 0 && !list.knows_short_cursors;
+        view.needs_long_cursors = list.needs_long_cursors || has_older_leader;
         if let Some(node) = &node {
             view.nodes =
                 all(&|peer| only_if(peer.cluster_tls == me.cluster_tls, &peer.cluster_addr));
+            // All nodes of a cluster must show the same nodes, also those on other machines.
+            view.nodes.retain(|other| other.is_loopback() == node.is_loopback());
             if view.nodes.is_empty() {
                 view.nodes.push(node.clone());
             }
-            view.redirects = view.is_leaving && !is_gone && !view.nodes.contains(node);
+            let place = view.nodes.iter().position(|other| other == node);
+            view.share = match place {
+                Some(_) if view.needs_long_cursors => Share::ALL,
+                Some(place) => Share::of(place, view.nodes.len()),
+                None if view.needs_long_cursors && !is_leaving => Share::ALL,
+                None => Share::NONE,
+            };
+            // The others send clients to a proxy that starts before it finds itself in the list.
+            view.redirects = is_current && !view.share.is_all() && (is_leaving || place.is_some());
         }
         if let Some(sentinel) = &sentinel {
             view.sentinels =
@@ -119,24 +137,25 @@ impl View {
         if view.is_leaving {
             view.refuges = [false, true].map(|is_encrypted| refuges(me, &peers, is_encrypted));
         }
-        let has_older_leader = list.number > 0 && !list.knows_short_cursors;
-        view.needs_long_cursors = list.needs_long_cursors || has_older_leader;
         view.replicas = list.replica_processes.iter().copied().map(Process).collect();
         Self { node, sentinel, ..view }
     }
 
-    /// Each node with its slots. They are shared equally.
-    pub fn shares(&self) -> impl Iterator<Item = (&Endpoint, Range<usize>)> {
-        let start = |place: usize| place * CLUSTER_SLOTS / self.nodes.len();
-        self.nodes
-            .iter()
-            .enumerate()
-            .map(move |(place, node)| (node, start(place)..start(place + 1)))
+    /// Whether clients of the cluster port know other nodes than this one.
+    #[must_use]
+    pub fn has_other_nodes(&self) -> bool {
+        self.nodes.iter().any(|node| Some(node) != self.node.as_ref())
+    }
+
+    /// Each node with its slots.
+    pub fn shares(&self) -> impl Iterator<Item = (&Endpoint, Range<u16>)> {
+        let slots = |place: usize| Share::of(place, self.nodes.len()).slots();
+        self.nodes.iter().enumerate().map(move |(place, node)| (node, slots(place)))
     }
 
     /// The node that has a slot.
     #[must_use]
-    pub fn owner(&self, slot: usize) -> Option<&Endpoint> {
+    pub fn owner(&self, slot: u16) -> Option<&Endpoint> {
         self.shares().find(|(_, slots)| slots.contains(&slot)).map(|(node, _)| node)
     }
 }
@@ -175,11 +194,12 @@ fn refuges(me: &Peer, peers: &[&Peer], is_encrypted: bool) -> Vec<Endpoint> {
         let mut found =
             endpoints(me, peers, &|peer| only_if(fits(peer), ordinary(peer, is_encrypted)));
         found.retain(|other| *other != own && (own.is_loopback() || !other.is_loopback()));
+        // redis-py takes only the host, and keeps its port.
+        found.retain(|other| other.port == own.port || other.host == own.host);
         found
     };
     let mut found =
         Some(among(true)).filter(|near| !near.is_empty()).unwrap_or_else(|| among(false));
-    // redis-py takes only the host, and keeps its port.
     if found.iter().any(|other| other.port == own.port) {
         found.retain(|other| other.port == own.port);
     }
@@ -222,7 +242,8 @@ pub fn announced(
 mod tests {
     use super::*;
 
-    const LEAVING: Standing = Standing::Leaving { is_current: true };
+    const SERVING: Standing = Standing { is_leaving: false, is_current: true };
+    const LEAVING: Standing = Standing { is_leaving: true, is_current: true };
 
     fn peer(host: &str) -> Peer {
         Peer {
@@ -236,7 +257,8 @@ mod tests {
 
     fn view(me: &Peer, peers: &[&Peer], standing: Standing) -> View {
         let peers = peers.iter().map(|peer| (*peer).clone()).collect();
-        View::new(me, &Peers { number: 1, peers, ..Peers::default() }, standing)
+        let list = Peers { number: 1, peers, knows_short_cursors: true, ..Peers::default() };
+        View::new(me, &list, standing)
     }
 
     fn shown(endpoints: &[Endpoint]) -> Vec<String> {
@@ -247,7 +269,7 @@ mod tests {
     fn cursors_are_long_under_a_leader_that_does_not_know_the_releases_of_proxies() {
         let is_long = |number, knows_short_cursors| {
             let list = Peers { number, knows_short_cursors, ..Peers::default() };
-            View::new(&Peer::default(), &list, Standing::Serving).needs_long_cursors
+            View::new(&Peer::default(), &list, SERVING).needs_long_cursors
         };
         assert_eq!([is_long(0, false), is_long(1, false), is_long(1, true)], [false, true, false]);
     }
@@ -267,19 +289,38 @@ mod tests {
         let encrypted = Peer { cluster_tls: true, ..peer("c") };
         let sidecar = Peer { cluster_addr: "127.0.0.1:2".into(), ..peer("d") };
         let balanced = Peer { cluster_addr: "b:2".into(), ..peer("e") };
-        let view = view(&me, &[&other, &encrypted, &sidecar, &balanced, &me], Standing::Serving);
+        let view = view(&me, &[&other, &encrypted, &sidecar, &balanced, &me], SERVING);
         assert_eq!(shown(&view.nodes), ["b:2", "a:2"]);
         assert_eq!(shown(&view.sentinels), ["b:3", "c:3", "d:3", "e:3"]);
         assert_eq!(view.master, Endpoint::parse("b:1"));
     }
 
     #[test]
-    fn a_proxy_that_stops_redirects_only_when_the_others_know() {
+    fn nodes_on_loopback_are_a_cluster_of_their_own() {
         let (me, other) = (peer("a"), peer("b"));
-        assert!(!view(&me, &[&me, &other], LEAVING).redirects);
-        assert!(!view(&me, &[&other], Standing::Serving).redirects);
+        let sidecar = Peer { cluster_addr: "127.0.0.1:2".into(), ..peer("a") };
+        let nodes = |me| shown(&view(me, &[&sidecar, &peer("a"), &other], SERVING).nodes);
+        assert_eq!(nodes(&me), nodes(&other));
+        assert_eq!(nodes(&sidecar), ["127.0.0.1:2"]);
+    }
+
+    #[test]
+    fn a_node_owns_its_slots_only_when_no_older_proxy_runs() {
+        let peers = vec![peer("a"), peer("b")];
+        let list = Peers { number: 1, peers, knows_short_cursors: true, ..Peers::default() };
+        assert_eq!(View::new(&peer("b"), &list, SERVING).share.slots(), 8192..16_384);
+        let mixed = View::new(&peer("b"), &Peers { needs_long_cursors: true, ..list }, SERVING);
+        assert_eq!((mixed.share, mixed.redirects), (Share::ALL, false));
+    }
+
+    #[test]
+    fn a_proxy_redirects_only_when_the_others_have_the_same_list() {
+        let (me, other) = (peer("a"), peer("b"));
+        assert!(view(&me, &[&me, &other], SERVING).redirects);
+        assert!(!view(&me, &[&me, &other], Standing { is_current: false, ..SERVING }).redirects);
+        assert!(!view(&me, &[&other], SERVING).redirects);
         assert!(view(&me, &[&other], LEAVING).redirects);
-        let cut_off = view(&me, &[&me, &other], Standing::Leaving { is_current: false });
+        let cut_off = view(&me, &[&me, &other], Standing { is_current: false, ..LEAVING });
         assert_eq!((cut_off.redirects, cut_off.master), (false, Endpoint::parse("b:1")));
     }
 
@@ -289,10 +330,11 @@ mod tests {
         let far = Peer { datacenter: "far".into(), ..peer("far") };
         let guessed = Peer { is_host_guessed: true, ..peer("guessed") };
         let other_port = Peer { addr: "b:9".into(), ..peer("b") };
+        let neighbour = Peer { addr: "a:9".into(), ..peer("a") };
         let refuges = |peers: &[&Peer]| shown(&view(&me, peers, LEAVING).refuges[0]);
-        assert_eq!(refuges(&[&me, &far, &guessed, &other_port, &peer("c")]), ["c:1"]);
-        assert_eq!(refuges(&[&me, &far, &guessed, &other_port]), ["b:9"]);
-        assert_eq!(refuges(&[&me, &far, &guessed]), ["far:1"]);
+        assert_eq!(refuges(&[&me, &far, &guessed, &neighbour, &peer("c")]), ["c:1"]);
+        assert_eq!(refuges(&[&me, &far, &guessed, &neighbour]), ["a:9"]);
+        assert_eq!(refuges(&[&me, &far, &guessed, &other_port]), ["far:1"]);
         assert!(refuges(&[&me, &guessed]).is_empty());
     }
 }

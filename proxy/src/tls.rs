@@ -9,10 +9,11 @@ use codis_service::pem;
 use codis_service::tls::{
     Dialing, ServerTls, TlsError, TlsKeys, Trust, Written, identity, provider,
 };
+use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::CertificateDer;
-use rustls::server::WebPkiClientVerifier;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{ServerConfig, ServerConnection};
 use std::path::Path;
 use std::sync::Arc;
@@ -74,6 +75,15 @@ pub fn written(config: &ProxyConfig) -> Written {
         certificate,
         key,
     ])
+}
+
+/// Whether the certificate for clients is valid for a host name or an IP address.
+pub(crate) fn is_certified(config: &ProxyConfig, host: &str) -> bool {
+    let file = Path::new(&config.proxy_tls_certificate);
+    let chain = pem::certificates("proxy_tls_certificate", file).unwrap_or_default();
+    let certificate = chain.first().and_then(|der| ParsedCertificate::try_from(der).ok());
+    let both = certificate.zip(ServerName::try_from(host).ok());
+    both.is_some_and(|(certificate, name)| verify_server_name(&certificate, &name).is_ok())
 }
 
 fn of_servers(config: &ProxyConfig) -> ServerTls<'_> {

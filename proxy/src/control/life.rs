@@ -268,6 +268,7 @@ impl Life {
     fn drain(&mut self, mut handover: Handover) -> Option<Exit> {
         let patience = self.state.config().shutdown_timeout.0;
         info!("draining: no new sessions, and at most {patience:?} to answer requests in flight");
+        self.state.set_closing();
         let shards = &self.state.shards;
         let told = |&shard: &usize| shards.tell(shard, ShardMessage::Drain(patience)).is_ok();
         let left: BTreeSet<usize> = (0..shards.len()).filter(told).collect();

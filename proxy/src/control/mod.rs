@@ -493,7 +493,7 @@ impl QuestionTasks {
     fn read_header(&self, arrival: Arrival, socket: OwnedFd) {
         let state = Arc::clone(&self.state);
         self.aside.spawn(async move {
-            let header = balancers::read_header(socket).await;
+            let header = balancers::read_header(socket, state.idle_client()).await;
             let _ = state.shards.tell(0, ShardMessage::Header(arrival, header));
         });
     }

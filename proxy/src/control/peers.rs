@@ -6,6 +6,7 @@
 use super::state::State;
 use crate::messages::ShardMessage;
 use crate::peers::{Standing, View};
+use crate::tls;
 use codis_proto::link::v1::{Peer, Peers};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,9 +49,11 @@ impl State {
         // Clients ignore a notification whose number they have seen.
         list.number += known.unreachable.len() as u64;
         let is_leaving = self.is_draining() && self.successor().is_none();
-        let standing =
-            if is_leaving { Standing::Leaving { is_current } } else { Standing::Serving };
-        let view = Arc::new(View::new(&self.facts.peer, &list, standing));
+        let mut view = View::new(&self.facts.peer, &list, Standing { is_leaving, is_current });
+        // Some libraries verify the new host, and others the configured one. Both work if the
+        // proxies share a certificate, which this one suggests by naming the other.
+        view.refuges[1].retain(|refuge| tls::is_certified(&self.config(), &refuge.host));
+        let view = Arc::new(view);
         if known.view.as_ref() != Some(&view) {
             self.shards.tell_all(|| ShardMessage::View(Arc::clone(&view)));
             known.view = Some(view);

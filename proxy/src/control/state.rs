@@ -27,11 +27,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long the rates are sampled after a request for them, so that the next request finds a recent
 /// sample.
 const SAMPLED_AFTER_QUESTION: Duration = Duration::from_secs(60);
+
+/// How long a proxy that closes its connections waits for the first byte of a new one.
+const FIRST_BYTE_WHILE_CLOSING: Duration = Duration::from_secs(1);
 
 /// Shared by all tasks of the control thread.
 pub(crate) struct State {
@@ -68,6 +71,8 @@ pub(crate) struct State {
     /// The state of the link to the metadata group, if the proxy follows one.
     link: Option<watch::Receiver<link::Status>>,
     draining: watch::Sender<bool>,
+    /// It accepts no more connections, and closes those that it has.
+    closing: watch::Sender<bool>,
     /// A Codis dashboard has told the proxy to start.
     started: AtomicBool,
     /// The outcome of the last attempt to replace this process.
@@ -133,6 +138,7 @@ impl State {
             signals,
             link: None,
             draining: watch::Sender::new(false),
+            closing: watch::Sender::new(false),
             started: AtomicBool::new(false),
             successor: watch::Sender::new(None),
             changing: Mutex::default(),
@@ -236,6 +242,20 @@ impl State {
         self.show_peers();
     }
 
+    /// Records that the proxy closes its connections.
+    pub(super) fn set_closing(&self) {
+        self.closing.send_replace(true);
+    }
+
+    /// Ends when a connection that is silent from now on should be closed.
+    pub(super) async fn idle_client(&self) {
+        let mut closing = self.closing.subscribe();
+        let limit = self.config().session_recv_timeout.non_zero().unwrap_or(Duration::MAX);
+        if timeout(limit, closing.wait_for(|closing| *closing)).await.is_ok() {
+            sleep(FIRST_BYTE_WHILE_CLOSING).await;
+        }
+    }
+
     /// Replaces this process with a new one, as SIGUSR2 does, and waits for the outcome.
     pub(super) async fn restart(&self) -> Result<Successor, String> {
         let mut outcome = self.successor.subscribe();
@@ -321,7 +341,7 @@ impl State {
         tokio::spawn(async move {
             let mut before = None;
             loop {
-                tokio::time::sleep(WINDOW_MIN).await;
+                sleep(WINDOW_MIN).await;
                 let now = state.sample().await.totals.ops();
                 let mut sampler = state.sampler.lock();
                 if before == Some(now) || Instant::now() >= sampler.until {

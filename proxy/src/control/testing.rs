@@ -111,8 +111,9 @@ impl FakeShard {
             }
             ShardMessage::Redirected { .. }
             | ShardMessage::RedirectLost(_)
+            | ShardMessage::Subscribers(..)
             | ShardMessage::Tls(_) => {
-                unreachable!("no client of a test redirects, or speaks TLS")
+                unreachable!("no client of a test redirects, counts subscribers or speaks TLS")
             }
             ShardMessage::Survey { what, replies, .. } => {
                 let info = "redis_version:7.2.4\r\nused_memory:9\r\nexpired_keys:1\r\n\

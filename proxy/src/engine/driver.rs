@@ -1,11 +1,12 @@
 //! The calls of the driver that need nothing but the core or one feature. The others are with their
 //! subject: in [`flow`](super::flow), [`events`](super::events) and [`inspect`](super::inspect).
 
-use crate::clients::{Entrance, Port, SlowEntry};
+use crate::clients::{CutReason, Entrance, Port, SlowEntry};
 use crate::engine::commands::{acl, local};
 use crate::engine::core::Flags;
 use crate::engine::{Effect, Engine, Segment};
 use crate::ids::{BackendId, SessionId};
+use crate::messages::Census;
 use crate::peers::View;
 use crate::topology::Address;
 use std::collections::BTreeSet;
@@ -33,8 +34,10 @@ impl Engine {
         let session = self.on_client_open(client, peer);
         let target = &mut self.core.sessions[session];
         target.entrance = entrance;
-        if entrance.port == Port::Sentinel {
-            target.flags.remove(Flags::AUTHENTICATED);
+        match entrance.port {
+            Port::Ordinary => {}
+            Port::Cluster => target.flags.insert(Flags::STEERED),
+            Port::Sentinel => target.flags.remove(Flags::AUTHENTICATED),
         }
         session
     }
@@ -43,8 +46,22 @@ impl Engine {
     pub fn on_view(&mut self, view: &Arc<View>) {
         self.core.needs_long_cursors = view.needs_long_cursors;
         self.core.tags.list(&view.replicas);
-        self.modes.on_view(&mut self.core, view);
+        if let Some(change) = self.modes.on_view(&mut self.core, view) {
+            // Nothing but a closed connection makes a library reconsider its subscriptions.
+            for (session, slot) in self.pubsub.keyspace_subscribers() {
+                if self.core.is_open(session) && change.deprives(&self.core.sessions[session], slot)
+                {
+                    self.core.cut(session, CutReason::NodesChanged);
+                }
+            }
+        }
         self.handle_events();
+    }
+
+    /// The channels or patterns that a census asks for, each with its number of subscribers.
+    #[must_use]
+    pub fn subscribers(&self, census: &Census) -> Vec<(Vec<u8>, u64)> {
+        self.pubsub.subscribers(census)
     }
 
     /// The driver has closed a session's connection and will not refer to it again. This call

@@ -56,7 +56,7 @@ impl Analysis {
 }
 
 /// The first line if it begins with `#!`, and the code. `None` if that line does not end.
-fn split_shebang(script: &[u8]) -> Option<(&[u8], &[u8])> {
+pub(crate) fn split_shebang(script: &[u8]) -> Option<(&[u8], &[u8])> {
     let start = if script.starts_with(b"#!") { memchr::memchr(b'\n', script)? + 1 } else { 0 };
     Some(script.split_at(start))
 }

@@ -145,6 +145,8 @@ impl Shard {
             return self.place(socket, entrance, None);
         };
         acceptor.headers_pending += 1;
+        // The header may come much later, and the client may vanish before.
+        options::prepare_client(&socket, self.probes);
         let entrance = Entrance { is_balanced: true, ..entrance };
         self.tell(ControlMessage::ReadHeader(Arrival { balancer, entrance }, socket));
     }

@@ -71,6 +71,9 @@ impl Shard {
                 self.askers.insert(survey, replies);
                 self.work(None, |engine| engine.survey(survey, what));
             }
+            ShardMessage::Subscribers(census, answer) => {
+                give(answer, self.engine.subscribers(&census));
+            }
             ShardMessage::Clients(answer) => {
                 let clients = self.clients().into_iter().map(|(_, client)| client).collect();
                 give(answer, clients);

@@ -70,6 +70,22 @@ impl Bed {
 
     /// The same with these members, and with this program as codis-admin.
     pub fn start_with(founders: Vec<MemberOptions>, admin: &Path, password: &'static str) -> Self {
+        Self::start_shards(founders, admin, password, &[2, sized(1, 2)])
+    }
+
+    /// Starts one member, and two groups with all slots.
+    pub fn without_proxies() -> Self {
+        let admin = beside(Path::new(PROXY), "codis-admin");
+        Self::start_shards(MemberOptions::founders(&meta(), 1), &admin, "", &[])
+    }
+
+    /// `shards` has the number of shards of each proxy.
+    fn start_shards(
+        founders: Vec<MemberOptions>,
+        admin: &Path,
+        password: &'static str,
+        shards: &[usize],
+    ) -> Self {
         let mut cluster = patient(founders, admin, password);
         // By default, small moves do not use a snapshot.
         cluster.admin.run("config set migration_snapshot always");
@@ -79,7 +95,8 @@ impl Bed {
             cluster.add_group(gid, &[master.address()], half);
         }
         let options = cluster.proxy_options(Path::new(PROXY));
-        let proxies = [2, sized(1, 2)].map(|shards| options.clone().shards(cores().min(shards)));
+        let proxies =
+            Vec::from_iter(shards.iter().map(|it| options.clone().shards(cores().min(*it))));
         cluster.try_add_proxies(&proxies).unwrap_or_else(ClusterError::panic);
         // A proxy is listed before it has its first topology.
         for proxy in &cluster.proxies {

@@ -119,8 +119,11 @@ fn the_sentinel_port_names_the_proxy_and_serves_no_data() {
     for password in ["x", ""] {
         assert_eq!(data.call(&["CONFIG", "SET", "session_auth", password]), Value::ok());
     }
-    for line in ["GET a", "MULTI", "RESET", "CONFIG GET *", "PUBLISH a b", "SLOTSRESTORE a 0 b"] {
+    for line in ["GET a", "MULTI", "RESET", "CONFIG GET *", "SLOTSRESTORE a 0 b"] {
         assert!(error(&mut client, line).starts_with("ERR unknown command"), "{line}");
+    }
+    for line in ["PUBLISH a b", "CLIENT LIST", "CLIENT PAUSE 1000", "ACL LIST", "SHUTDOWN"] {
+        assert!(error(&mut client, line).contains("not supported on the Sentinel port"), "{line}");
     }
 }
 
@@ -183,13 +186,40 @@ fn a_load_balancer_names_the_client_in_either_version_of_the_proxy_protocol() {
     assert!(clients[4].run("GET a").is_null());
 }
 
+/// The first line of the admin port's answer to these bytes and a health check.
+fn health_after(cluster: &mut Cluster, header: &[u8]) -> String {
+    let mut client = Client::connect(cluster.proxy().admin_address());
+    client
+        .send([header, b"GET /healthz HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"].concat());
+    String::from_utf8_lossy(&client.read_to_end()).lines().next().unwrap_or_default().to_owned()
+}
+
+#[test]
+fn a_load_balancer_may_send_the_header_with_health_checks_and_with_late_first_bytes() {
+    let mut cluster =
+        Cluster::with(|options| options.set("proxy_protocol_from = [\"127.0.0.0/8\"]"));
+    let (mut late, mut unused) = (cluster.client(), cluster.client());
+    let local = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0".to_vec();
+    for header in [local, header_v2(600), b"PROXY UNKNOWN\r\n".to_vec(), Vec::new()] {
+        eventually("it is healthy", || health_after(&mut cluster, &header) == "HTTP/1.1 200 OK");
+    }
+    // A header that has begun may take 5 s.
+    std::thread::sleep(std::time::Duration::from_millis(5500));
+    late.send([&header_v2(0)[..], b"CLIENT INFO\r\n"].concat());
+    assert!(late.read().text().contains(" addr=192.0.2.7:4000 "));
+    cluster.proxy().process().terminate();
+    assert!(unused.is_closed());
+    assert!(cluster.proxy().process_mut().wait().success(), "a silent connection delays no stop");
+}
+
 #[test]
 fn nobody_but_a_load_balancer_can_name_a_client() {
-    let cluster = Cluster::with(|options| options.set("proxy_protocol_from = [\"192.0.2.1\"]"));
+    let mut cluster = Cluster::with(|options| options.set("proxy_protocol_from = [\"192.0.2.1\"]"));
     let mut client = cluster.client();
     client.send("PROXY TCP4 192.0.2.9 192.0.2.1 5000 1\r\n");
     assert!(client.read().error().is_some_and(|text| text.starts_with("ERR unknown command")));
     assert!(client.run("CLIENT INFO").text().contains(" addr=127.0.0.1:"));
+    assert_eq!(health_after(&mut cluster, b"PROXY UNKNOWN\r\n"), "HTTP/1.1 400 Bad Request");
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod tests;
 pub(crate) use health::{is_healthy, is_healthy_in, unreached_masters};
 
 use super::state::State;
+use crate::balancers::{Network, skip_header};
 use crate::compat::api;
 use axum::Router;
 use axum::http::StatusCode;
@@ -29,7 +30,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use std::io;
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,7 +142,7 @@ impl Server {
         listener.set_nonblocking(true)?;
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let (finishing, finish) = watch::channel(false);
-        let accepting = tokio::spawn(accept(listener, router(state), finish));
+        let accepting = tokio::spawn(accept(listener, state, finish));
         Ok(Self { accepting, finishing })
     }
 
@@ -156,12 +157,15 @@ impl Server {
 /// Accepts connections until `finish` is set, then lets the open ones finish.
 async fn accept(
     listener: tokio::net::TcpListener,
-    router: Router,
+    state: Arc<State>,
     mut finish: watch::Receiver<bool>,
 ) {
     let mut acceptor = Acceptor::new(listener, CONNECTIONS_MAX, CONNECTIONS_BY_ADDRESS_MAX);
-    let finishing = finish.clone();
-    let spawn = |stream| serve(stream, router.clone(), finishing.clone());
+    let (router, finishing) = (router(Arc::clone(&state)), finish.clone());
+    let spawn = |stream: TcpStream| {
+        let is_balancer = stream.peer_addr().is_ok_and(|peer| is_balancer(&state, peer.ip()));
+        serve(stream, is_balancer, router.clone(), finishing.clone())
+    };
     loop {
         let error = tokio::select! {
             error = acceptor.run(spawn) => error,
@@ -173,16 +177,32 @@ async fn accept(
     acceptor.finish().await;
 }
 
+fn is_balancer(state: &State, peer: IpAddr) -> bool {
+    let includes = |text: &String| Network::parse(text).is_ok_and(|network| network.contains(peer));
+    state.config().proxy_protocol_from.iter().any(includes)
+}
+
 /// Serves one connection in its own task. A client that connected just before the end still gets
 /// its answer.
-fn serve(stream: TcpStream, router: Router, mut finish: watch::Receiver<bool>) -> JoinHandle<()> {
+fn serve(
+    mut stream: TcpStream,
+    is_balancer: bool,
+    router: Router,
+    mut finish: watch::Receiver<bool>,
+) -> JoinHandle<()> {
     // The connection works without these options.
     let _ = stream.set_nodelay(true);
     let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD_TIMEOUT));
     tokio::spawn(async move {
         // A graceful shutdown closes a connection of which nothing has been read. So it must wait
         // for the first byte, and come after the first read.
-        let Ok(Ok(1)) = timeout(HEAD_TIMEOUT, stream.peek(&mut [0])).await else { return };
+        let begin = async {
+            if is_balancer {
+                skip_header(&mut stream).await?;
+            }
+            stream.peek(&mut [0]).await
+        };
+        let Ok(Ok(1)) = timeout(HEAD_TIMEOUT, begin).await else { return };
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEAD_TIMEOUT)

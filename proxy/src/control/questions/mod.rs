@@ -10,6 +10,7 @@ mod latency;
 mod reply;
 mod server_settings;
 mod slowlog;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 
@@ -58,6 +59,7 @@ pub(super) async fn answer(
         Question::InfoOfNode => {
             info::info(state, rest, protocol).await.map(|info| in_cluster_mode(&info, protocol))
         }
+        Question::Subscribers => subscribers::count(state, rest).await,
         Question::ClientList => clients::list(state, options, protocol).await,
         Question::ClientExists => clients::exists(state, args).await,
         Question::ClientKill => clients::kill(state, options, client).await,

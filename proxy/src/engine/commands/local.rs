@@ -151,7 +151,7 @@ pub(crate) fn run(core: &mut Core, call: Call<'_>, local: Local) -> Flow {
 }
 
 /// Passes a question to the control thread.
-fn ask(core: &mut Core, call: Call<'_>, question: Question) -> Flow {
+pub(crate) fn ask(core: &mut Core, call: Call<'_>, question: Question) -> Flow {
     let Call { session, id, request } = call;
     core.count_local(id);
     let target = &mut core.sessions[session];

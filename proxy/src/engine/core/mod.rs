@@ -25,7 +25,8 @@ pub(crate) use routing::route::{Destination, NoRoute, is_reserved};
 pub(crate) use servers::scripts::runs_script;
 pub(crate) use servers::server::Server;
 
-use crate::clients::CutReason;
+use crate::clients::{CutReason, Port};
+use crate::cluster_slots::Share;
 use crate::command::COMMANDS;
 use crate::engine::core::routing::cross_slot::CrossSlots;
 use crate::engine::core::routing::lending::Loan;
@@ -70,8 +71,8 @@ pub(crate) struct Core {
     pub(crate) busy_us: Option<u64>,
     /// The proxy has been without its metadata group for longer than an election takes.
     is_cut_off: bool,
-    /// The proxy stops, and sends the clients of its cluster port to other proxies.
-    pub(crate) redirects: bool,
+    /// The slots of Redis Cluster that the cluster port answers for.
+    pub(crate) node_share: Share,
     /// Another proxy of the product cannot check short cursors.
     pub(crate) needs_long_cursors: bool,
     pub(crate) tags: Tags,
@@ -155,7 +156,7 @@ impl Core {
             scripts: Scripts::default(),
             busy_us: None,
             is_cut_off: false,
-            redirects: false,
+            node_share: Share::ALL,
             needs_long_cursors: false,
             tags: Tags::default(),
             routes: Routes::new(),
@@ -185,6 +186,14 @@ impl Core {
             whole: Vec::new(),
             #[cfg(feature = "fault-injection")]
             injected: fault_injection::InjectedFault::from_environment(),
+        }
+    }
+
+    /// The slots of Redis Cluster whose keys a session sees in lists and notifications.
+    pub(crate) fn share_of(&self, session: SessionId) -> Share {
+        match self.sessions[session].entrance.port {
+            Port::Cluster => self.node_share,
+            Port::Ordinary | Port::Sentinel => Share::ALL,
         }
     }
 }

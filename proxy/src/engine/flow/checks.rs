@@ -16,6 +16,13 @@ impl Engine {
     #[cold]
     #[inline(never)]
     pub(super) fn dispatch_special(&mut self, call: Call<'_>) -> Flow {
+        match self.core.sessions[call.session].flags.contains(Flags::STEERED) {
+            true => self.dispatch_steered(call),
+            false => self.dispatch_checked(call),
+        }
+    }
+
+    pub(super) fn dispatch_checked(&mut self, call: Call<'_>) -> Flow {
         let database = self.core.sessions[call.session].database;
         let flow = match self.check(call) {
             Some(flow) => flow,
@@ -88,9 +95,9 @@ impl Engine {
         if refused.is_some() {
             return refused;
         }
-        if port == Port::Cluster
+        if flags.contains(Flags::STEERED)
             && !self.has_begun(session)
-            && let Some(flow) = self.modes.redirect(&mut self.core, call)
+            && let Some(flow) = self.steer(call)
         {
             return Some(flow);
         }

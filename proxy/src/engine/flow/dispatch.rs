@@ -1,7 +1,7 @@
 //! Sends each request to the place that answers it.
 
 use crate::clients::CutReason;
-use crate::command::{self, Local, LookupError, Route, ids};
+use crate::command::{self, CommandId, Local, LookupError, Route, ids};
 use crate::engine::Engine;
 use crate::engine::commands::local;
 use crate::engine::core::routing::walk::is_walk;
@@ -23,13 +23,24 @@ impl Engine {
             Ok(id) => id,
             Err(error) => return self.dispatch_unresolved(session, request, error),
         };
-        let command = id.command();
         let target = &mut self.core.sessions[session];
         target.last_command = id;
-        let (row, database) = (target.row, target.database);
         if !target.flags.are_ordinary() {
             return self.dispatch_special(Call { session, id, request });
         }
+        self.dispatch_ordinary(session, id, request)
+    }
+
+    /// Routes a request that needs no checks.
+    #[inline(always)]
+    pub(super) fn dispatch_ordinary(
+        &mut self,
+        session: SessionId,
+        id: CommandId,
+        request: &Request<'_>,
+    ) -> Flow {
+        let (command, target) = (id.command(), &self.core.sessions[session]);
+        let (row, database) = (target.row, target.database);
         #[cfg(feature = "fault-injection")]
         if let Some(flow) = self.core.inject_fault(session, id, request) {
             return flow;
@@ -101,7 +112,7 @@ impl Engine {
                 self.core.answer(session, id, answer)
             }),
             Local::Hello => self.hello(call),
-            Local::Cluster => cluster::run(&mut self.core, call, self.modes.view()),
+            Local::Cluster => self.modes.cluster(&mut self.core, call),
             Local::ClientMaintNotifications => self.modes.maint_notifications(&mut self.core, call),
             Local::Reset => self.reset(session, id),
             Local::Subscribe => self.pubsub.subscribe(&mut self.core, call, Form::Channel),

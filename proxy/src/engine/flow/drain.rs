@@ -13,6 +13,7 @@
 use crate::engine::Engine;
 use crate::engine::core::{Core, Flags, Stall};
 use crate::engine::effect::Effect;
+use crate::engine::features::modes::Modes;
 use crate::ids::SessionId;
 use std::collections::VecDeque;
 
@@ -67,12 +68,24 @@ impl Drain {
         }
     }
 
+    /// Keeps a session until this time, because its client has just been told to move.
+    pub(crate) fn postpone(&mut self, core: &mut Core, session: SessionId, until_us: u64) {
+        if self.hurry_us.is_some_and(|hurry_us| hurry_us != u64::MAX) {
+            core.sessions[session].flags.remove(Flags::LEAVING);
+            self.waiting.push_back((until_us, session));
+        }
+    }
+
     /// Marks the sessions whose time has come, and closes those that are quiet. Stops at one that
     /// is blocked, and returns it.
-    fn release_due(&mut self, core: &mut Core) -> Option<SessionId> {
+    fn release_due(&mut self, core: &mut Core, modes: &Modes) -> Option<SessionId> {
         while let Some((_, session)) = self.waiting.pop_front_if(|(at, _)| *at <= core.now_us) {
             let Some(target) = core.sessions.get_mut(session) else { continue };
             if target.flags.contains(Flags::DEAD) {
+                continue;
+            }
+            if core.now_us < modes.spared_until_us(session) {
+                self.waiting.push_back((modes.spared_until_us(session), session));
                 continue;
             }
             target.flags.insert(Flags::LEAVING);
@@ -136,6 +149,7 @@ impl Engine {
     /// Closes every session at its next quiet moment. `patience_us` is the time until the driver
     /// closes the sessions that are left.
     pub fn drain(&mut self, patience_us: u64) {
+        self.modes.on_drain(&self.core);
         self.drain.begin(&self.core, patience_us, |session| self.modes.spared_until_us(session));
         self.continue_draining();
         self.handle_events();
@@ -143,7 +157,7 @@ impl Engine {
 
     /// Closes the sessions whose time has come.
     pub(in crate::engine) fn continue_draining(&mut self) {
-        while let Some(blocked) = self.drain.release_due(&mut self.core) {
+        while let Some(blocked) = self.drain.release_due(&mut self.core, &self.modes) {
             self.blocking.release_wait(&mut self.core, blocked, false);
         }
         for session in self.drain.hurry(&mut self.core) {

@@ -2,33 +2,74 @@
 //! [`modes`](crate::engine::features::modes) decides, and has the replies.
 
 use crate::clients::Port;
+use crate::cluster_slots::Share;
 use crate::command::{FanOut, Local, LookupError, Route, ids};
 use crate::engine::Engine;
 use crate::engine::commands::local::{self, SYNTAX, ok};
 use crate::engine::core::{Call, Flags, Flow};
-use crate::engine::features::modes::every_master::Part;
-use crate::engine::features::modes::sentinel;
-use crate::engine::features::pubsub;
+use crate::engine::features::modes::node::Part;
+use crate::engine::features::modes::{scripts, sentinel};
+use crate::engine::features::{pubsub, tracking};
 use crate::ids::SessionId;
-use crate::resp::Request;
+use crate::messages::Question;
+use crate::resp::{Request, encode};
 use crate::users::DEFAULT;
 
 const NO_AUTH: &str = "NOAUTH Authentication required.";
 
 impl Engine {
+    /// Dispatches a request of a session that may be sent to another proxy.
+    #[inline(never)]
+    pub(super) fn dispatch_steered(&mut self, call: Call<'_>) -> Flow {
+        let Call { session, id, request } = call;
+        let others = self.core.sessions[session].flags - Flags::STEERED;
+        if others.are_ordinary() && id.command().route == Route::Key {
+            return self
+                .steer(call)
+                .unwrap_or_else(|| self.dispatch_ordinary(session, id, request));
+        }
+        let Some((by_text, script)) = scripts::limited(&self.core, call) else {
+            return self.dispatch_checked(call);
+        };
+        let mut words = vec![by_text.command().name.as_bytes(), &script];
+        words.extend((2..request.len()).map(|at| request.arg(at)));
+        let (bytes, args) = encode::request_with_args(&words);
+        let request = &Request::new(&bytes, &args);
+        let flow = self.dispatch_checked(Call { session, id: by_text, request });
+        if flow == Flow::Next {
+            // The client may call its own script by the digest from now on.
+            self.core.called_script(id, call.request);
+        }
+        flow
+    }
+
+    /// Tells a client about other proxies. Returns `None` if its request can run here.
+    pub(super) fn steer(&mut self, call: Call<'_>) -> Option<Flow> {
+        let Call { session, id, .. } = call;
+        if self.modes.notify_before(&mut self.core, call) {
+            self.drain.postpone(&mut self.core, session, self.modes.spared_until_us(session));
+        }
+        if self.core.sessions[session].entrance.port != Port::Cluster {
+            return None;
+        }
+        match self.modes.refusal_in_transaction(&self.core, call) {
+            Some(text) => Some(self.core.reject(session, id, text)),
+            None => self.modes.redirect(&mut self.core, call),
+        }
+    }
+
     /// Runs a command that concerns every server.
     pub(super) fn fan_out(&mut self, call: Call<'_>, what: FanOut) -> Flow {
-        if self.core.sessions[call.session].entrance.port != Port::Cluster {
-            return self.fans.fan_out(&mut self.core, call, what);
-        }
-        match self.modes.part(&self.core, call, what) {
-            Part::Run(what) => self.fans.fan_out(&mut self.core, call, what),
-            Part::RunAs(words) => {
-                let (bytes, args) = crate::resp::encode::request_with_args(&words);
-                let call = Call { request: &Request::new(&bytes, &args), ..call };
-                self.fans.fan_out(&mut self.core, call, what)
-            }
+        let part = match self.core.sessions[call.session].entrance.port {
+            Port::Cluster => self.modes.part(&self.core, call, what),
+            Port::Ordinary | Port::Sentinel => Part::Run(what, Share::ALL),
+        };
+        match part {
+            Part::Run(what, share) => self.fans.fan_out(&mut self.core, call, what, share),
+            Part::RunOnce => self.fans.run_once(&mut self.core, call, self.modes.view()),
+            Part::Count => local::ask(&mut self.core, call, Question::Subscribers),
             Part::Reply(reply) => self.core.answer(call.session, call.id, Ok(reply)),
+            Part::Refuse(text) => self.core.reject(call.session, call.id, &text),
         }
     }
 
@@ -49,7 +90,7 @@ impl Engine {
             return flow;
         }
         let Route::Local(local) = id.command().route else {
-            return self.refuse_unresolved(session, request, LookupError::UnknownCommand);
+            return self.refuse_as_sentinel(call);
         };
         let answer = match local {
             Local::Hello => return self.hello(call),
@@ -63,6 +104,8 @@ impl Engine {
             | Local::Quit
             | Local::ClientId
             | Local::ClientInfo
+            | Local::ClientNoEvict
+            | Local::ClientNoTouch
             | Local::ClientSetName
             | Local::ClientGetName
             | Local::ClientSetInfo => return local::run(&mut self.core, call, local),
@@ -71,14 +114,27 @@ impl Engine {
                 3 => self.log_in(session, request.arg(1), request.arg(2)).and_then(|()| ok()),
                 _ => Err(SYNTAX.into()),
             },
+            // The port has no keys, so there is nothing to track. rueidis asks on every connection.
+            Local::ClientTracking => tracking::check_without_keys(request).and_then(|()| ok()),
+            Local::AclWhoAmI => Ok(encode::bulk(self.modes.user_of(session).as_bytes())),
             Local::Role => Ok(sentinel::role(&self.core)),
             Local::Info => {
                 let version = self.versions.reported(&self.core);
                 Ok(sentinel::info(&self.core, self.modes.view(), &version, protocol, request))
             }
-            _ => return self.refuse_unresolved(session, request, LookupError::UnknownCommand),
+            _ => return self.refuse_as_sentinel(call),
         };
         self.core.answer(session, id, answer)
+    }
+
+    /// Refuses a command that a Sentinel does not know, or that would show or change the proxy.
+    fn refuse_as_sentinel(&mut self, Call { session, id, request }: Call<'_>) -> Flow {
+        let name = id.command().name;
+        if !sentinel::is_known_to_sentinels(name) {
+            return self.refuse_unresolved(session, request, LookupError::UnknownCommand);
+        }
+        let text = format!("ERR '{name}' is not supported on the Sentinel port: use proxy_addr");
+        self.core.reject(session, id, &text)
     }
 
     /// Runs SENTINEL, which other ports do not know.

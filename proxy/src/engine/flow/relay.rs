@@ -59,7 +59,8 @@ impl Engine {
         let ending = Flags::DEAD | Flags::CLOSING | Flags::EOF | Flags::LEAVING;
         // The name and the key are needed for routing.
         let is_value = target.partial.as_ref()?.args.len() >= 2;
-        let is_plain = (target.flags - Flags::HEAVY).are_ordinary()
+        let is_plain = (target.flags - Flags::HEAVY - Flags::STEERED).are_ordinary()
+            && !self.modes.has_redirected(session)
             && !target.flags.intersects(ending)
             && !target.has_state();
         let is_quiet =

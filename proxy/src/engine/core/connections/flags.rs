@@ -40,8 +40,8 @@ bitflags::bitflags! {
         const MONITORED = 1 << 16;
         /// It runs MONITOR, or has requested it.
         const MONITOR = 1 << 17;
-        /// Its pending question to the control thread was sent under CLIENT REPLY OFF or SKIP.
-        const UNHEARD = 1 << 18;
+        /// It may be sent to another proxy: it uses the cluster port, or may get MOVING.
+        const STEERED = 1 << 18;
         /// Its requests use connections that are logged in as its user: it is restricted and has
         /// run a script.
         const ACTS = 1 << 19;
@@ -77,6 +77,8 @@ bitflags::bitflags! {
         const NO_EVICT = 1 << 33;
         /// The client has waited for a reply, and then sent its last byte.
         const GAVE_UP = 1 << 34;
+        /// Its pending question to the control thread was sent under CLIENT REPLY OFF or SKIP.
+        const UNHEARD = 1 << 35;
     }
 }
 
@@ -91,6 +93,7 @@ impl Flags {
         .union(Self::BEHIND)
         .union(Self::HEAVY)
         .union(Self::CACHING)
+        .union(Self::STEERED)
         .union(Self::NEEDS_CHECKS);
 
     /// Whether the session's requests can be routed without further checks.

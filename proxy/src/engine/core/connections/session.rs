@@ -153,6 +153,8 @@ pub(crate) struct Session {
     /// Bytes read from the client, and sent to it.
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
+    /// On the cluster port: `bytes_in` at its last request.
+    pub(crate) bytes_seen: u64,
     pub(crate) peer: Option<SocketAddr>,
     pub(crate) entrance: Entrance,
     pub(crate) identity: Option<Box<Identity>>,
@@ -196,6 +198,7 @@ impl Session {
             received_us: 0,
             bytes_in: 0,
             bytes_out: 0,
+            bytes_seen: 0,
             peer,
             entrance: Entrance::default(),
             identity: None,

@@ -6,6 +6,7 @@
 
 use super::merge::Rule;
 use super::{FanOuts, Part, Work};
+use crate::cluster_slots::Share;
 use crate::command::{FanOut, ids};
 use crate::engine::core::servers::flush::flush_request;
 use crate::engine::core::{Call, Core, Flow};
@@ -32,17 +33,24 @@ pub(super) struct Saving {
 
 impl FanOuts {
     /// Runs FLUSHDB or FLUSHALL.
-    pub(super) fn flush(&mut self, core: &mut Core, call: Call<'_>, what: FanOut) -> Flow {
+    pub(super) fn flush(
+        &mut self,
+        core: &mut Core,
+        call: Call<'_>,
+        what: FanOut,
+        share: Share,
+    ) -> Flow {
         let Call { session, id, request } = call;
         let database = core.sessions[session].database;
         let Some(bytes) = flush_request(database, what, request) else {
             return core.reject(session, id, "ERR syntax error");
         };
         let flow = match what {
+            _ if !share.is_all() => self.purge(core, call, share),
             FanOut::FlushDb => self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[&bytes]),
             _ => self.ask_all(core, session, id, Work::FlushAll(None), &[&bytes, SAVE_POINTS]),
         };
-        if flow == Flow::Next {
+        if flow == Flow::Next && share != Share::NONE {
             core.note_flush(session, (id, database));
         }
         flow
@@ -85,7 +93,7 @@ impl FanOuts {
     }
 
     /// Sends a request to those masters of the chosen groups that are up. Returns whether any is.
-    fn put_to_masters(
+    pub(super) fn put_to_masters(
         &mut self,
         core: &mut Core,
         fan: u32,
@@ -123,7 +131,6 @@ impl FanOuts {
             return self.end_flush(core, fan, &saving);
         }
         self.fans[fan as usize].work = Work::Saving(Saving { groups, ..saving });
-        self.suspended.push((fan, core.now_us));
-        core.wake_parked_at(core.now_us + SAVE_PAUSE_US);
+        self.suspend(core, fan, SAVE_PAUSE_US);
     }
 }

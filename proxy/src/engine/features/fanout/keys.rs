@@ -1,7 +1,8 @@
 //! KEYS, DBSIZE and RANDOMKEY: the keys of all groups, without those of the metadata group.
 
-use super::scan::{is_shown, scanned};
+use super::scan::{is_in, is_shown, scanned};
 use super::{FanOuts, Part, Work};
+use crate::cluster_slots::Share;
 use crate::command::CommandId;
 use crate::engine::core::routing::forward::numbered;
 use crate::engine::core::{Core, Flow};
@@ -18,31 +19,45 @@ const DRAWS: usize = 16;
 /// How many keys are scanned as a last resort, if none of the drawn ones was a client's.
 const SCANNED: &[u8] = b"1000";
 
+/// Up to how many keys on all masters a node counts its own. No server knows the nodes' slots, so it
+/// has to read them all.
+const COUNTED_MAX: i64 = 10_000;
+
 /// How many keys of clients each group has in a database.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
     /// By group number.
     groups: Vec<(u16, i64)>,
+    /// All keys of their masters, with old copies.
+    stored: i64,
+    /// The node that asks.
+    share: Share,
 }
 
 impl Sizes {
+    pub(super) fn of(share: Share) -> Self {
+        Self { share, ..Self::default() }
+    }
+
     /// Handles the masters' replies: first to DBSIZE, then to the requests for the number of keys
     /// to subtract.
-    pub(super) fn take(&mut self, parts: &[Part]) -> Result<(), Vec<u8>> {
+    fn take(&mut self, parts: &[Part]) -> Result<(), Vec<u8>> {
         for part in parts {
             let count = read::integer(&part.reply).or_else(|| foreign_key_count(&part.reply));
             let Some(count) = count else { return Err(part.reply.clone()) };
             match self.groups.iter_mut().find(|(group, _)| *group == part.group) {
                 Some((_, size)) => *size = (*size - count).max(0),
-                None => self.groups.push((part.group, count)),
+                None => {
+                    self.groups.push((part.group, count));
+                    self.stored += count;
+                }
             }
         }
         Ok(())
     }
 
-    /// The reply to DBSIZE.
-    pub(super) fn total(&self) -> Vec<u8> {
-        encode::integer(self.groups.iter().map(|(_, size)| size).sum())
+    fn total(&self) -> i64 {
+        self.groups.iter().map(|(_, size)| size).sum()
     }
 }
 
@@ -51,6 +66,12 @@ impl Sizes {
 pub(super) struct Draw {
     sizes: Sizes,
     step: DrawStep,
+}
+
+impl Draw {
+    pub(super) fn of(share: Share) -> Self {
+        Self { sizes: Sizes::of(share), ..Self::default() }
+    }
 }
 
 /// The present question.
@@ -69,18 +90,34 @@ enum DrawStep {
 
 /// The reply to KEYS. `topology` was in force when the servers were asked: if a slot has moved
 /// since, its new master may not have had all of its keys yet.
-pub(super) fn listed(topology: &Topology, database: u16, parts: &[Part]) -> Vec<u8> {
+pub(super) fn listed(
+    topology: &Topology,
+    (database, share): (u16, Share),
+    parts: &[Part],
+) -> Vec<u8> {
     let mut keys = Vec::new();
     for part in parts {
         let Some(elements) = read::elements(&part.reply) else { return part.reply.clone() };
         let group = numbered(topology, part.group);
-        keys.extend(elements.filter(|element| is_shown(topology, group, database, element)));
+        let of_node = elements.filter(|element| is_in(share, element));
+        keys.extend(of_node.filter(|element| is_shown(topology, group, database, element)));
     }
     let bytes: usize = keys.iter().map(|key| key.len()).sum();
     let mut out = Vec::with_capacity(bytes + 16);
     write::array(&mut out, keys.len());
     keys.iter().for_each(|key| out.extend_from_slice(key));
     out
+}
+
+/// How many keys of a node are in the replies to SCAN, if each has all keys of its master.
+pub(super) fn counted(core: &Core, (database, share): (u16, Share), parts: &[Part]) -> Option<i64> {
+    let count = |part: &Part| {
+        let (_, keys) = scanned(&part.reply).filter(|(next, _)| *next == 0)?;
+        let (topology, group) = (&core.routes.topology, group_of(core, part.group));
+        let is_own = |key: &&[u8]| is_in(share, key) && is_shown(topology, group, database, key);
+        Some(keys.filter(is_own).count() as i64)
+    };
+    parts.iter().map(count).sum()
 }
 
 impl FanOuts {
@@ -113,6 +150,31 @@ impl FanOuts {
         Flow::Next
     }
 
+    /// Continues DBSIZE. Returns its reply when it is complete.
+    pub(super) fn on_sizes(
+        &mut self,
+        core: &mut Core,
+        fan: u32,
+        mut sizes: Sizes,
+        parts: &[Part],
+    ) -> Option<Vec<u8>> {
+        if let Err(error) = sizes.take(parts) {
+            return Some(error);
+        }
+        let estimate = sizes.share.part_of(sizes.total());
+        let has_keys = |group| sizes.groups.iter().any(|it| it.0 == group && it.1 > 0);
+        let count = (2 * COUNTED_MAX).to_string();
+        let scan = encode::request(&[b"SCAN", b"0", b"COUNT", count.as_bytes()]);
+        if sizes.share.is_all()
+            || sizes.stored > COUNTED_MAX
+            || !self.put_to_masters(core, fan, has_keys, &scan)
+        {
+            return Some(encode::integer(estimate));
+        }
+        self.fans[fan as usize].work = Work::Count(sizes.share, estimate);
+        None
+    }
+
     /// Continues RANDOMKEY. Returns its reply when it is complete.
     pub(super) fn on_drawn(
         &mut self,
@@ -130,6 +192,9 @@ impl FanOuts {
         let database = self.fans[fan as usize].lane.database;
         let number = parts[0].group;
         let group = group_of(core, number);
+        let is_own = |key: &&[u8]| {
+            is_in(draw.sizes.share, key) && is_shown(&core.routes.topology, group, database, key)
+        };
         let mut error = None;
         for part in parts {
             if read::error(&part.reply).is_some() {
@@ -137,13 +202,11 @@ impl FanOuts {
             } else if draw.step == DrawStep::First {
                 let keys = scanned(&part.reply).map(|(_, keys)| keys);
                 let keys = keys.into_iter().flatten();
-                let keys: Vec<&[u8]> = keys
-                    .filter(|key| is_shown(&core.routes.topology, group, database, key))
-                    .collect();
+                let keys: Vec<&[u8]> = keys.filter(is_own).collect();
                 if !keys.is_empty() {
                     return Some(keys[core.random.usize(..keys.len())].to_vec());
                 }
-            } else if is_shown(&core.routes.topology, group, database, &part.reply) {
+            } else if is_own(&&part.reply[..]) {
                 return Some(part.reply.clone());
             }
         }
@@ -172,7 +235,7 @@ impl FanOuts {
         draw: Draw,
         step: DrawStep,
     ) -> Option<Vec<u8>> {
-        let total: i64 = draw.sizes.groups.iter().map(|(_, size)| size).sum();
+        let total = draw.sizes.total();
         if total <= 0 {
             return Some(encode::null(self.fans[fan as usize].lane.protocol));
         }

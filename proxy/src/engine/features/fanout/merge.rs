@@ -1,6 +1,8 @@
 //! Combines the replies of several masters.
 
 use super::Part;
+use super::scan::is_in;
+use crate::cluster_slots::Share;
 use crate::engine::core::servers::notes::{is_note, read_note};
 use crate::resp::{Protocol, encode, read, write};
 use codis_conventions::server_errors::Condition;
@@ -9,10 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The error of LATENCY GRAPH on a server that has no samples of the event.
 const NO_SAMPLES: &[u8] = b"-ERR No samples available";
 
-/// How the errors begin that say that something is already done or under way, each with the reply
-/// to the request that did it.
-const DONE: [(&[u8], &[u8]); 3] = [
-    (b"-ERR Library not found", b"+OK\r\n"),
+/// How the errors begin that say that something is already under way, each with the reply
+/// to the request that began it.
+const DONE: [(&[u8], &[u8]); 2] = [
     (b"-ERR Background save already in progress", b"+Background saving started\r\n"),
     (
         b"-ERR Background append only file rewriting already in progress",
@@ -26,7 +27,7 @@ const DONE: [(&[u8], &[u8]); 3] = [
 pub(super) enum Rule {
     /// All did the same: the first reply.
     Alike,
-    /// The same, but it is no error if it was done before.
+    /// The same, but it is no error if it is under way.
     Repeated,
     /// The sum of the numbers.
     Sum,
@@ -90,6 +91,23 @@ impl Rule {
         };
         merged.unwrap_or_else(|| parts.first().map_or_else(Vec::new, |part| part.reply.clone()))
     }
+}
+
+/// Limits a list of shard channels, or of channels with their numbers of subscribers, to a node.
+pub(super) fn channels_in(share: Share, reply: Vec<u8>) -> Vec<u8> {
+    let Some(elements) = read::elements(&reply).filter(|_| !share.is_all()) else { return reply };
+    let mut elements: Vec<&[u8]> = elements.collect();
+    match elements.get(1).copied().and_then(read::integer) {
+        None => elements.retain(|channel| is_in(share, channel)),
+        Some(_) => {
+            let of_others = elements.chunks_exact_mut(2).filter(|pair| !is_in(share, pair[0]));
+            of_others.for_each(|pair| pair[1] = b":0\r\n");
+        }
+    }
+    let mut out = Vec::new();
+    write::array(&mut out, elements.len());
+    out.extend(elements.concat());
+    out
 }
 
 fn number(value: i64) -> Vec<u8> {

@@ -11,8 +11,9 @@
 //!
 //! - [`scan`] iterates over the groups. Its [`cursor`] stays valid while slots move ([`history`]).
 //! - [`keys`] counts keys, lists them, and picks random ones.
-//! - [`flush`] removes all keys except those of the metadata group.
+//! - [`flush`] removes all keys except those of the metadata group, and [`purge`] those of a node.
 //! - [`scripts`] keeps the scripts of all masters the same, and [`libraries`] shows functions.
+//! - [`once`] changes functions for a client that asks every node.
 //! - [`acks`] waits for replicas: for WAIT ([`wait`]), and for the replies that [`writes`] holds.
 //! - [`one`] sends a command to one named server.
 //! - [`memory`] adds up MEMORY STATS.
@@ -26,14 +27,17 @@ mod keys;
 mod libraries;
 mod memory;
 mod merge;
+mod once;
 mod one;
 mod outside;
+mod purge;
 mod scan;
 mod scripts;
 mod wait;
 mod writes;
 
 use crate::clients::CutReason;
+use crate::cluster_slots::Share;
 use crate::command::{CommandId, FanOut, ids};
 use crate::engine::core::connections::backend::Refusal;
 use crate::engine::core::connections::in_flight::since_us;
@@ -42,11 +46,12 @@ use crate::engine::core::servers::notes::ask_for_notes;
 use crate::engine::core::{Call, Collect, Core, Flags, Flow, Gather, Kind, Lane, NoRoute, Stall};
 use crate::engine::features::fanout::scripts::on_scripts_exist;
 use crate::ids::{BackendId, SessionId};
-use crate::resp::read;
+use crate::resp::{encode, read};
 use crate::topology::{Address, GroupIndex, Slot, SlotState, Topology};
 use history::History;
 use keys::{Draw, Sizes};
 use merge::Rule;
+pub(crate) use scan::SCAN_OF_OTHER_SHARE;
 use scan::Scanning;
 use slab::Slab;
 use std::sync::Arc;
@@ -100,8 +105,14 @@ enum Work {
     Merge(Rule),
     Scan(Scanning),
     /// The topology that was in force when the servers were asked.
-    Keys(Arc<Topology>),
+    Keys(Arc<Topology>, Share),
     Size(Sizes),
+    /// The keys of a node are counted. The number is the estimate, for when that fails.
+    Count(Share, i64),
+    /// They are merged, and limited to the shard channels of a node.
+    Channels(Rule, Share),
+    Purge(purge::Purge),
+    Once(once::Once),
     Draw(Draw),
     ScriptLoad(Vec<u8>),
     ScriptFlush,
@@ -140,7 +151,9 @@ impl Fan {
 impl FanOuts {
     /// Whether a command such as FLUSHALL has reached only some of the servers.
     pub(crate) fn are_writing(&self) -> bool {
-        self.fans.iter().any(|(_, fan)| crate::command::may_write(fan.command))
+        // Each step of a purge stands alone.
+        let rests = |fan: &Fan| matches!(fan.work, Work::Purge(_)) && fan.parts.missing() == 0;
+        self.fans.iter().any(|(_, fan)| crate::command::may_write(fan.command) && !rests(fan))
     }
 
     /// The session of a fan-out, and the bytes of replies that are held for it.
@@ -184,24 +197,27 @@ impl FanOuts {
 }
 
 impl FanOuts {
-    /// Runs a command that concerns every server.
-    pub(crate) fn fan_out(&mut self, core: &mut Core, call: Call<'_>, what: FanOut) -> Flow {
+    /// Runs a command that concerns every server, for the keys and shard channels in `share`.
+    pub(crate) fn fan_out(
+        &mut self,
+        core: &mut Core,
+        call: Call<'_>,
+        what: FanOut,
+        share: Share,
+    ) -> Flow {
         let Call { session, id, request } = call;
-        if let Some(flow) = core.wait_until_quiet(session) {
+        if let Some(flow) = wait_to_begin(core, call, what) {
             return flow;
         }
-        if let Some(slot) = held_back(core, id, what) {
-            return core.no_route(session, id, slot, NoRoute::Parked);
-        }
         match what {
-            FanOut::Scan => self.scan(core, call),
+            FanOut::Scan => self.scan(core, call, share),
             FanOut::Keys => {
-                let work = Work::Keys(Arc::clone(&core.routes.topology));
+                let work = Work::Keys(Arc::clone(&core.routes.topology), share);
                 self.ask_all(core, session, id, work, &[request.bytes])
             }
-            FanOut::DbSize => self.size(core, session, id, Work::Size(Sizes::default())),
-            FanOut::RandomKey => self.size(core, session, id, Work::Draw(Draw::default())),
-            FanOut::FlushDb | FanOut::FlushAll => self.flush(core, call, what),
+            FanOut::DbSize => self.size(core, session, id, Work::Size(Sizes::of(share))),
+            FanOut::RandomKey => self.size(core, session, id, Work::Draw(Draw::of(share))),
+            FanOut::FlushDb | FanOut::FlushAll => self.flush(core, call, what, share),
             FanOut::ScriptLoad => {
                 let work = Work::ScriptLoad(request.arg(2).to_vec());
                 self.ask_all(core, session, id, work, &[request.bytes])
@@ -239,12 +255,17 @@ impl FanOuts {
             FanOut::List => {
                 self.ask_all(core, session, id, Work::Merge(Rule::List), &[request.bytes])
             }
-            FanOut::Names => {
-                self.ask_all(core, session, id, Work::Merge(Rule::Names), &[request.bytes])
-            }
+            FanOut::Names => self.ask_all(
+                core,
+                session,
+                id,
+                Work::Channels(Rule::Names, share),
+                &[request.bytes],
+            ),
             FanOut::Counts => {
                 let notes = ask_for_notes(id, request);
-                self.ask_all(core, session, id, Work::Merge(Rule::Counts), &[request.bytes, &notes])
+                let work = Work::Channels(Rule::Counts, share);
+                self.ask_all(core, session, id, work, &[request.bytes, &notes])
             }
             FanOut::Most => {
                 self.ask_all(core, session, id, Work::Merge(Rule::Most), &[request.bytes])
@@ -386,16 +407,31 @@ impl FanOuts {
                     None => return,
                 }
             }
-            Work::Keys(topology) => keys::listed(topology, database, &parts),
+            Work::Channels(rule, share) => merge::channels_in(*share, rule.merge(&parts, protocol)),
+            Work::Keys(topology, share) => keys::listed(topology, (database, *share), &parts),
+            Work::Count(share, estimate) => encode::integer(
+                keys::counted(core, (database, *share), &parts).unwrap_or(*estimate),
+            ),
+            Work::Purge(purge) => {
+                let purge = std::mem::take(purge);
+                return self.on_purged(core, index, purge, &parts);
+            }
+            Work::Once(once) => {
+                let once = std::mem::take(once);
+                return self.on_once(core, index, once, &parts);
+            }
             Work::Memory => memory::merge(&parts, protocol),
             Work::Acks(wait) => {
                 let wait = *wait;
                 return self.on_waited(core, index, wait, &parts);
             }
-            Work::Size(sizes) => match sizes.take(&parts) {
-                Ok(()) => sizes.total(),
-                Err(error) => error,
-            },
+            Work::Size(sizes) => {
+                let sizes = std::mem::take(sizes);
+                match self.on_sizes(core, index, sizes, &parts) {
+                    Some(reply) => reply,
+                    None => return,
+                }
+            }
             Work::Draw(draw) => {
                 let draw = std::mem::take(draw);
                 match self.on_drawn(core, index, draw, &parts) {
@@ -433,6 +469,12 @@ impl FanOuts {
         self.end_fan(core, index, &reply);
     }
 
+    /// Lets a fan-out without parts in flight continue after this time, or earlier.
+    fn suspend(&mut self, core: &mut Core, fan: u32, pause_us: u64) {
+        self.suspended.push((fan, core.now_us));
+        core.wake_parked_at(core.now_us + pause_us);
+    }
+
     /// Lets the suspended fan-outs try again.
     pub(crate) fn resume_suspended(&mut self, core: &mut Core) {
         for (fan, since_us) in std::mem::take(&mut self.suspended) {
@@ -446,6 +488,14 @@ impl FanOuts {
                     let saving = std::mem::take(saving);
                     self.save(core, fan, saving);
                 }
+                Work::Purge(purge) => {
+                    let purge = std::mem::take(purge);
+                    self.read_page(core, fan, purge);
+                }
+                Work::Once(once) => {
+                    let once = std::mem::take(once);
+                    self.look_for_receipts(core, fan, once);
+                }
                 _ => debug_assert!(false, "no other work is suspended"),
             }
         }
@@ -457,6 +507,18 @@ impl FanOuts {
         core.record(fan.command, fan.since_us, reply);
         core.deliver(fan.session, fan.sequence, if fan.silent { b"" } else { reply });
     }
+}
+
+/// Makes a request wait until its fan-out can begin. Returns `None` if it can begin now.
+fn wait_to_begin(
+    core: &mut Core,
+    Call { session, id, .. }: Call<'_>,
+    what: FanOut,
+) -> Option<Flow> {
+    core.wait_until_quiet(session).or_else(|| {
+        let slot = held_back(core, id, what)?;
+        Some(core.no_route(session, id, slot, NoRoute::Parked))
+    })
 }
 
 /// A slot for which the command has to wait: it is moving between servers or locked, so no

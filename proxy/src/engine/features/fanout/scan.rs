@@ -7,12 +7,16 @@
 //!
 //! A call takes several steps if a group ends before COUNT is used up, or if the client's cursor
 //! would not advance.
+//!
+//! One of several nodes returns only its own keys. Its cursors have the [`Share::tag`] above their
+//! 14 digits, so that a scan fails if the node gets other slots meanwhile.
 
 use super::cursor::{self, Cursor, Pass};
 use super::{FanOuts, Work, held_back};
+use crate::cluster_slots::Share;
 use crate::command::{FanOut, ids, is_option};
 use crate::engine::core::routing::forward::Master;
-use crate::engine::core::routing::walk::CURSOR_TOO_LARGE;
+use crate::engine::core::routing::walk::{CURSOR_END, CURSOR_TOO_LARGE};
 use crate::engine::core::{Call, Core, Flow, is_reserved};
 use crate::engine::features::fanout::{answer_now, check, group_of};
 use crate::resp::{Request, encode, read, write};
@@ -28,9 +32,15 @@ const COUNT_DEFAULT: u64 = 10;
 /// between two cursors that a client can get.
 const STEPS_MAX: u32 = 4096;
 
+/// The error for a cursor from before a change of the nodes. To begin again at this node would not
+/// be enough, because the client may have finished others.
+pub(crate) const SCAN_OF_OTHER_SHARE: &str = "CLUSTERDOWN the nodes have changed during this SCAN: \
+                                              read CLUSTER SLOTS, and scan all nodes again";
+
 /// A call of SCAN.
 #[derive(Debug)]
 pub(super) struct Scanning {
+    share: Share,
     /// Where the present step begins.
     cursor: Cursor,
     /// Where the first step began.
@@ -46,7 +56,7 @@ pub(super) struct Scanning {
 
 impl Scanning {
     /// The options are used only after a server has accepted them.
-    fn new(cursor: Cursor, request: &Request<'_>) -> Self {
+    fn new(cursor: Cursor, share: Share, request: &Request<'_>) -> Self {
         let (mut options, mut count) = (Vec::new(), COUNT_DEFAULT);
         for at in (2..request.len().saturating_sub(1)).step_by(2) {
             let pair = [request.arg(at), request.arg(at + 1)];
@@ -55,7 +65,7 @@ impl Scanning {
                 None => options.extend(pair.map(<[u8]>::to_vec)),
             }
         }
-        Self { cursor, start: cursor, steps: 0, options, count, keys: Vec::new(), found: 0 }
+        Self { share, cursor, start: cursor, steps: 0, options, count, keys: Vec::new(), found: 0 }
     }
 
     /// Moves it out of its fan-out.
@@ -78,7 +88,8 @@ impl Scanning {
 
     /// The reply to the client.
     fn page(&self, next: u64) -> Vec<u8> {
-        page(next, self.found, &self.keys)
+        let tag = if next == 0 { 0 } else { self.share.tag() };
+        page(tag * CURSOR_END + next, self.found, &self.keys)
     }
 }
 
@@ -117,7 +128,7 @@ fn page(next: u64, count: usize, keys: &[u8]) -> Vec<u8> {
 
 impl FanOuts {
     /// Runs `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
-    pub(super) fn scan(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+    pub(super) fn scan(&mut self, core: &mut Core, call: Call<'_>, share: Share) -> Flow {
         let Call { session, id, request } = call;
         // The history has a restart only once the topology names the new process.
         if let Some(until_us) = core.restart_unnamed_until() {
@@ -129,7 +140,13 @@ impl FanOuts {
         let given = match decimal(request.arg(1)).filter(|value| cursor::is_valid(*value)) {
             _ if is_first => None,
             None => return core.reject(session, id, "ERR invalid cursor"),
-            Some(value) => Cursor::decode(value, epoch, |epoch| self.history.groups_at(epoch)),
+            Some(value) if !share.is_all() && value / CURSOR_END != share.tag() => {
+                return core.reject(session, id, SCAN_OF_OTHER_SHARE);
+            }
+            Some(value) => {
+                let value = value - share.tag() * CURSOR_END;
+                Cursor::decode(value, epoch, |epoch| self.history.groups_at(epoch))
+            }
         };
         let cursor = match given {
             Some(cursor) => self.group_at(core, database, cursor),
@@ -146,7 +163,7 @@ impl FanOuts {
         if let Err(flow) = check(core, session, id, &[backend]) {
             return flow;
         }
-        let fan = self.begin(core, session, id, Work::Scan(Scanning::new(cursor, request)));
+        let fan = self.begin(core, session, id, Work::Scan(Scanning::new(cursor, share, request)));
         let mut bytes = Vec::with_capacity(request.bytes.len() + 20);
         write::array(&mut bytes, request.len());
         write::bulk(&mut bytes, b"SCAN");
@@ -167,7 +184,12 @@ impl FanOuts {
 
     /// Where a SCAN continues: at the group of its cursor, or at the next one if that group no
     /// longer exists.
-    fn group_at(&self, core: &Core, database: u16, cursor: Cursor) -> Option<(Cursor, Master)> {
+    pub(super) fn group_at(
+        &self,
+        core: &Core,
+        database: u16,
+        cursor: Cursor,
+    ) -> Option<(Cursor, Master)> {
         let masters = core.masters();
         match masters.into_iter().find(|master| master.number == cursor.group) {
             Some(master) => Some((cursor, master)),
@@ -176,7 +198,7 @@ impl FanOuts {
     }
 
     /// The start of the next group that a pass visits after this one, or of the next pass.
-    fn next_group(
+    pub(super) fn next_group(
         &self,
         core: &Core,
         database: u16,
@@ -317,11 +339,18 @@ impl FanOuts {
                 slot.is_some_and(|slot| history.was_busy(usize::from(slot), since))
             })
         };
-        for key in keys.filter(|key| is_shown(topology, group, database, key)).filter(is_new) {
+        let share = scan.share;
+        let is_own = |key: &&[u8]| is_in(share, key) && is_shown(topology, group, database, key);
+        for key in keys.filter(is_own).filter(is_new) {
             scan.keys.extend_from_slice(key);
             scan.found += 1;
         }
     }
+}
+
+/// Whether a key or a shard channel belongs to a node. `element` is a bulk string.
+pub(super) fn is_in(share: Share, element: &[u8]) -> bool {
+    share.is_all() || read::text(element).is_some_and(|name| share.has_key(name))
 }
 
 /// Whether a key returned by a group's master belongs to a client. `element` is a bulk string.

@@ -1,14 +1,14 @@
 //! CLUSTER and ASKING. The replies describe a Redis Cluster of masters without replicas.
 
-use super::shown;
+use super::{Modes, shown};
 use crate::clients::Port;
+use crate::cluster_slots::{CLUSTER_SLOTS, key_slot};
 use crate::command::{CommandId, ids};
 use crate::engine::core::connections::answers::Answer;
 use crate::engine::core::{Call, Core, Flow};
 use crate::ids::SessionId;
-use crate::peers::{CLUSTER_SLOTS, Endpoint, View};
+use crate::peers::{Endpoint, View};
 use crate::resp::{Protocol, encode, write};
-use crate::slots::hash_tag;
 use std::fmt::Write;
 
 /// Redis's error, by which clients detect that they should not use cluster mode, and a hint.
@@ -20,17 +20,8 @@ const HELP: [&str; 2] = [
     "HELP, INFO, KEYSLOT <key>, MYID, MYSHARDID, NODES, REPLICAS <node-id>, SHARDS, SLOTS",
 ];
 
-/// The epoch of all nodes. It never changes, because no key changes its node in a way that
-/// matters: valkey-glide would scan a node again.
+/// The epoch of all nodes. It never changes, because a SCAN fails if its node gets other slots.
 const EPOCH: u32 = 1;
-
-/// A key's slot in Redis Cluster: the CRC16 (XMODEM) of its hash tag, unless that is empty.
-pub(super) fn key_slot(key: &[u8]) -> usize {
-    let hashed = hash_tag(key).filter(|tag| !tag.is_empty()).unwrap_or(key);
-    let shift = |crc: u16, _| crc << 1 ^ if crc & 0x8000 == 0 { 0 } else { 0x1021 };
-    let crc = hashed.iter().fold(0, |crc, byte| (0..8).fold(crc ^ u16::from(*byte) << 8, shift));
-    usize::from(crc) % CLUSTER_SLOTS
-}
 
 /// Redis's error for a command of Redis Cluster that a session sends to another port.
 pub(crate) fn refusal(core: &Core, session: SessionId, id: CommandId) -> Option<String> {
@@ -39,13 +30,18 @@ pub(crate) fn refusal(core: &Core, session: SessionId, id: CommandId) -> Option<
     is_disabled.then(|| DISABLED.to_owned())
 }
 
-/// Runs ASKING, or a subcommand of CLUSTER.
-pub(crate) fn run(core: &mut Core, call: Call<'_>, view: &View) -> Flow {
-    let answer = match (refusal(core, call.session, call.id), &view.node) {
-        (None, Some(me)) => answer(core, call, view, me),
-        _ => Err(DISABLED.to_owned()),
-    };
-    core.answer(call.session, call.id, answer)
+impl Modes {
+    /// Runs ASKING, or a subcommand of CLUSTER.
+    pub(crate) fn cluster(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
+        let answer = match (refusal(core, call.session, call.id), &self.view.node) {
+            (None, Some(me)) => answer(core, call, &self.view, me),
+            _ => Err(DISABLED.to_owned()),
+        };
+        if matches!(call.id, ids::CLUSTER_SLOTS | ids::CLUSTER_SHARDS | ids::CLUSTER_NODES) {
+            self.outdated.forget(call.session);
+        }
+        core.answer(call.session, call.id, answer)
+    }
 }
 
 fn answer(core: &Core, call: Call<'_>, view: &View, me: &Endpoint) -> Answer {
@@ -66,14 +62,14 @@ fn answer(core: &Core, call: Call<'_>, view: &View, me: &Endpoint) -> Answer {
         }
         ids::CLUSTER_INFO => write::verbatim(&mut out, target.protocol, info(view, me).as_bytes()),
         ids::CLUSTER_MYID | ids::CLUSTER_MYSHARDID => out = encode::bulk(me.id().as_bytes()),
-        ids::CLUSTER_KEYSLOT => out = encode::integer(key_slot(request.arg(2)) as i64),
+        ids::CLUSTER_KEYSLOT => out = encode::integer(key_slot(request.arg(2)).into()),
         ids::CLUSTER_REPLICAS | ids::CLUSTER_SLAVES => {
             if !view.nodes.iter().chain([me]).any(|node| node.id().as_bytes() == request.arg(2)) {
                 return Err(format!("ERR Unknown node {}", shown(request.arg(2))));
             }
             write::array(&mut out, 0);
         }
-        // ASKING changes nothing, because every key is served.
+        // ASKING changes nothing, because no slot is ever half moved.
         _ => write::simple(&mut out, "OK"),
     }
     Ok(out)
@@ -83,8 +79,8 @@ fn slots(out: &mut Vec<u8>, view: &View, protocol: Protocol) {
     write::array(out, view.nodes.len());
     for (node, slots) in view.shares() {
         write::array(out, 3);
-        write::integer(out, slots.start as i64);
-        write::integer(out, slots.end as i64 - 1);
+        write::integer(out, slots.start.into());
+        write::integer(out, i64::from(slots.end) - 1);
         write::array(out, 4);
         write::bulk(out, node.host.as_bytes());
         write::integer(out, node.port.into());
@@ -102,8 +98,8 @@ fn shards(out: &mut Vec<u8>, view: &View, protocol: Protocol, is_encrypted: bool
         write::map(out, protocol, 2);
         texts(out, &["slots"]);
         write::array(out, 2);
-        write::integer(out, slots.start as i64);
-        write::integer(out, slots.end as i64 - 1);
+        write::integer(out, slots.start.into());
+        write::integer(out, i64::from(slots.end) - 1);
         texts(out, &["nodes"]);
         write::array(out, 1);
         write::map(out, protocol, 7);

@@ -3,31 +3,68 @@
 //! On the ordinary port, a proxy that stops sends `MOVING number seconds host:port`. On the cluster
 //! port, every change of the slots is sent as `SMIGRATED number [[from, to, slots] ...]`. Such a
 //! client connects elsewhere first, and leaves when its requests are answered.
+//!
+//! A message must never make a client fail. So it is sent only while the client reads, which for
+//! most libraries means in front of a reply. If in doubt, nothing is sent: node-redis crashes on a
+//! MOVING without an address, unless it has asked for that.
 
+use super::endpoints::EndpointType;
+use super::libraries::Library;
 use super::{Modes, shown};
+use crate::address::join;
 use crate::clients::Port;
+use crate::command::{Local, Route};
 use crate::engine::core::connections::answers::Answer;
-use crate::engine::core::{Call, Core, Flags, Flow, Session};
+use crate::engine::core::{Call, Core, Flags, Flow, Session, Stall};
 use crate::ids::SessionId;
-use crate::peers::View;
+use crate::peers::{Endpoint, View};
 use crate::resp::{Protocol, Request, write};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::rc::Rc;
 
-/// How long a client that was told to leave is neither redirected nor closed, in microseconds.
+/// How long after SMIGRATED a client is neither redirected nor closed, in microseconds.
 const GRACE_US: u64 = 700_000;
 
-/// The kinds of addresses that a client can ask for. All get the one that a proxy announces.
-const ENDPOINT_TYPES: [&str; 4] = ["internal-ip", "internal-fqdn", "external-ip", "external-fqdn"];
+/// How long after `drain_time` a client that has got MOVING is not closed, in microseconds.
+const LEAVE_US: u64 = 2_000_000;
+
+/// The notifications of a shard.
+#[derive(Debug, Default)]
+pub(super) struct Notices {
+    /// The sessions that have sent CLIENT MAINT_NOTIFICATIONS ON.
+    wishes: BTreeMap<SessionId, Wish>,
+    /// The number in this proxy's MOVING messages.
+    moving_number: u64,
+    /// When a proxy that stops begins to close connections, at the earliest.
+    drain_us: u64,
+}
+
+impl Notices {
+    pub(super) fn end_session(&mut self, session: SessionId) {
+        self.wishes.remove(&session);
+    }
+}
+
+/// The address that a client wants in MOVING.
+#[derive(Debug, Clone, Copy)]
+enum Wanted {
+    /// None: it connects again to the one that it was configured with.
+    Nothing,
+    Any,
+    Only(EndpointType),
+}
 
 /// What a session has asked for.
 #[derive(Debug)]
-pub(super) struct Wish {
-    /// Without an address, the client connects again to the one that it was configured with.
-    wants_address: bool,
+struct Wish {
+    wanted: Wanted,
     /// Its database and its user at that time.
     setup: (u16, u16),
-    /// When it was told to leave.
-    told_us: Option<u64>,
+    /// Until when it is left alone, because it was told to leave; 0 if it was not.
+    spared_until_us: u64,
+    /// The SMIGRATED that it has yet to get.
+    migrated: Option<Rc<[u8]>>,
 }
 
 impl Wish {
@@ -35,26 +72,30 @@ impl Wish {
     /// alone, and would silently lose subscriptions or a later SELECT. It restores them after a
     /// connection is closed.
     fn may_tell(&self, target: &Session) -> bool {
+        let is_deaf = Flags::REPLY_OFF | Flags::REPLY_SKIP;
         target.protocol == Protocol::Resp3
             && !target.has_state()
-            && !target.flags.contains(Flags::MONITOR)
+            && !target.flags.intersects(Flags::MONITOR | is_deaf)
             && self.setup == (target.database, target.user)
     }
 }
 
-/// Parses the arguments. Returns `None` for OFF, or else whether the client wants an address.
-fn read(request: &Request<'_>) -> Result<Option<bool>, String> {
+/// Parses the arguments. Returns `None` for OFF.
+fn read(request: &Request<'_>) -> Result<Option<Wanted>, String> {
     let is = |arg: usize, word: &str| request.arg(arg).eq_ignore_ascii_case(word.as_bytes());
     match request.len() {
         3 if is(2, "off") => Ok(None),
-        3 if is(2, "on") => Ok(Some(true)),
+        3 if is(2, "on") => Ok(Some(Wanted::Any)),
         5 if is(2, "on") && is(3, "moving-endpoint-type") => {
-            let wants_address = ENDPOINT_TYPES.iter().any(|name| is(4, name));
-            if wants_address || is(4, "none") {
-                return Ok(Some(wants_address));
+            match EndpointType::ALL.into_iter().find(|(name, _)| is(4, name)) {
+                Some((_, kind)) => Ok(Some(Wanted::Only(kind))),
+                None if is(4, "none") => Ok(Some(Wanted::Nothing)),
+                None => {
+                    let known = EndpointType::ALL.map(|(name, _)| name).join(", ");
+                    let given = shown(request.arg(4));
+                    Err(format!("ERR unknown moving-endpoint-type '{given}': use {known} or none"))
+                }
             }
-            let (given, known) = (shown(request.arg(4)), ENDPOINT_TYPES.join(", "));
-            Err(format!("ERR unknown moving-endpoint-type '{given}': use {known} or none"))
         }
         _ => Err("ERR syntax error".into()),
     }
@@ -63,96 +104,160 @@ fn read(request: &Request<'_>) -> Result<Option<bool>, String> {
 impl Modes {
     /// Runs `CLIENT MAINT_NOTIFICATIONS ON|OFF [moving-endpoint-type type]`.
     pub(crate) fn maint_notifications(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
-        let answer = self.take_wish(&core.sessions[call.session], call);
-        let sequence = core.sessions[call.session].next;
-        let flow = core.answer(call.session, call.id, answer);
-        if let Some(moving) = self.moving(core, call.session) {
-            core.push_to_session_after(call.session, sequence, &moving);
-        }
-        flow
+        let answer = self.take_wish(&mut core.sessions[call.session], call);
+        core.answer(call.session, call.id, answer)
     }
 
-    fn take_wish(&mut self, target: &Session, call: Call<'_>) -> Answer {
+    fn take_wish(&mut self, target: &mut Session, call: Call<'_>) -> Answer {
         match read(call.request)? {
-            None => self.notified.remove(&call.session),
+            None => self.notices.end_session(call.session),
             Some(_) if target.protocol == Protocol::Resp2 => {
                 return Err("ERR maintenance notifications need RESP3: send HELLO 3 first".into());
             }
-            Some(wants_address) => {
+            Some(wanted) => {
                 let setup = (target.database, target.user);
-                self.notified.insert(call.session, Wish { wants_address, setup, told_us: None })
+                let wish = Wish { wanted, setup, spared_until_us: 0, migrated: None };
+                self.notices.wishes.insert(call.session, wish);
+                if self.view.is_leaving {
+                    target.flags.insert(Flags::STEERED);
+                }
             }
-        };
+        }
         Ok(b"+OK\r\n".to_vec())
     }
 
     /// Until when a session is left alone because it was told to leave; 0 if it was not.
     pub(crate) fn spared_until_us(&self, session: SessionId) -> u64 {
-        let told_us = self.notified.get(&session).and_then(|wish| wish.told_us);
-        told_us.map_or(0, |told_us| told_us + GRACE_US)
+        self.notices.wishes.get(&session).map_or(0, |wish| wish.spared_until_us)
+    }
+
+    /// The proxy begins to close connections. A second signal has that happen before its time.
+    pub(crate) fn on_drain(&mut self, core: &Core) {
+        self.notices.drain_us = core.now_us;
+        for wish in self.notices.wishes.values_mut() {
+            wish.spared_until_us = wish.spared_until_us.min(core.now_us + LEAVE_US);
+        }
     }
 
     pub(super) fn notify_of_changes(&mut self, core: &mut Core, old: &View) {
         if !old.is_leaving {
-            self.moving_number = core.unix_us() / 1_000_000;
+            self.notices.moving_number = core.unix_us() / 1_000_000;
+            let wait_us = u64::try_from(core.settings.config.drain_time.0.as_micros());
+            self.notices.drain_us = core.now_us.saturating_add(wait_us.unwrap_or(u64::MAX));
         }
-        let migrated = migrated(old, &self.view);
-        let sessions: Vec<SessionId> = self.notified.keys().copied().collect();
-        for session in sessions {
-            if let Some(moving) = self.moving(core, session) {
-                core.push_to_session(session, &moving);
+        let (migrated, mut reading) = (migrated(old, &self.view), Vec::new());
+        for (session, wish) in &mut self.notices.wishes {
+            let target = &mut core.sessions[*session];
+            if self.view.is_leaving {
+                target.flags.insert(Flags::STEERED);
             }
-            let target = &core.sessions[session];
-            if let (Some(migrated), Some(wish)) = (&migrated, self.notified.get_mut(&session))
-                && target.entrance.port == Port::Cluster
-                && wish.may_tell(target)
-            {
-                wish.told_us = self.view.redirects.then_some(core.now_us);
-                core.push_to_session(session, migrated);
+            if target.entrance.port == Port::Cluster && old.nodes != self.view.nodes {
+                wish.migrated.clone_from(&migrated);
             }
+            if Library::of(target).reads_when_idle || target.stall == Stall::Blocked {
+                reading.push(*session);
+            }
+        }
+        for session in reading {
+            self.notify(core, session);
         }
     }
 
-    /// The MOVING message for a session, if one is due. Each session gets at most one.
-    fn moving(&mut self, core: &Core, session: SessionId) -> Option<Vec<u8>> {
-        let (target, config) = (&core.sessions[session], &core.settings.config);
-        let wish = self.notified.get_mut(&session)?;
-        let is_due = self.view.is_leaving
+    /// Sends the message that a session is due, in front of the reply to this request. Returns
+    /// whether it has sent one.
+    pub(crate) fn notify_before(&mut self, core: &mut Core, call: Call<'_>) -> bool {
+        if self.notices.wishes.is_empty() {
+            return false;
+        }
+        let is_plain = match call.id.command().route {
+            Route::Local(Local::Ping | Local::Echo) => true,
+            // Other libraries would change their connection within the transaction.
+            Route::Local(Local::Multi) => {
+                !Library::of(&core.sessions[call.session]).reads_when_idle
+            }
+            // It may set up the connection.
+            Route::Local(_) => false,
+            // A client that has already chosen the nodes to ask must get an error instead.
+            Route::FanOut(_) => false,
+            _ => true,
+        };
+        is_plain && self.notify(core, call.session)
+    }
+
+    fn notify(&mut self, core: &mut Core, session: SessionId) -> bool {
+        let target = &core.sessions[session];
+        let Some(wish) = self.notices.wishes.get_mut(&session) else { return false };
+        let is_moving = self.view.is_leaving
             && core.routes.topology.rules.maint_notifications
             && target.entrance.port == Port::Ordinary
-            && wish.told_us.is_none();
-        if !is_due || !wish.may_tell(target) {
-            return None;
+            && wish.spared_until_us == 0;
+        if !is_moving && wish.migrated.is_none() || !wish.may_tell(target) {
+            return false;
         }
+        if let Some(migrated) = wish.migrated.take() {
+            wish.spared_until_us = core.now_us + GRACE_US;
+            if Library::of(target).follows_slots {
+                self.outdated.forget(session);
+            }
+            core.push_to_session(session, &migrated);
+            return true;
+        }
+        let seconds = seconds_left(core, self.notices.drain_us);
         let mut out = Vec::new();
         write::push(&mut out, Protocol::Resp3, 4);
         write::simple(&mut out, "MOVING");
-        write::integer(&mut out, self.moving_number as i64);
-        let time = config.drain_time.0 + config.shutdown_timeout.0;
-        write::integer(&mut out, time.as_secs().max(1) as i64);
-        if !wish.wants_address {
-            write::null(&mut out, Protocol::Resp3);
-        } else if target.entrance.is_balanced {
-            // It may not be able to reach any proxy directly.
-            return None;
-        } else {
-            // The connections of one pool must get the same address.
-            let refuges = &self.view.refuges[usize::from(target.entrance.is_encrypted)];
-            let host = match target.peer?.ip() {
-                IpAddr::V4(ip) => crc32fast::hash(&ip.octets()),
-                IpAddr::V6(ip) => crc32fast::hash(&ip.octets()),
-            };
-            let refuge = &refuges[(host as usize).checked_rem(refuges.len())?];
-            write::bulk(&mut out, refuge.to_string().as_bytes());
+        write::integer(&mut out, self.notices.moving_number as i64);
+        write::integer(&mut out, seconds.into());
+        match (wish.wanted, refuge(&self.view, target, wish.wanted)) {
+            _ if seconds == 0 => return false,
+            (Wanted::Nothing, _) => write::null(&mut out, Protocol::Resp3),
+            (_, Some(refuge)) => write::bulk(&mut out, join(&refuge.host, refuge.port).as_bytes()),
+            (_, None) => return false,
         }
-        wish.told_us = Some(core.now_us);
-        Some(out)
+        wish.spared_until_us = core.now_us + u64::from(seconds) * 1_000_000;
+        core.push_to_session(session, &out);
+        true
     }
 }
 
+/// For how many seconds a connection can be kept. After half of `shutdown_timeout`, a drain reads
+/// no more requests.
+fn seconds_left(core: &Core, drain_us: u64) -> u32 {
+    let half_us = core.settings.config.shutdown_timeout.0.as_micros() / 2;
+    let wanted_us = drain_us.max(core.now_us).saturating_add(LEAVE_US);
+    let until_us = u128::from(wanted_us).min(u128::from(drain_us) + half_us);
+    let left_s = until_us.saturating_sub(core.now_us.into()) / 1_000_000;
+    // JavaScript's timers take 2^31 milliseconds at most.
+    left_s.min(1_000_000) as u32
+}
+
+/// The proxy that a session should move to.
+fn refuge<'a>(view: &'a View, target: &Session, wanted: Wanted) -> Option<&'a Endpoint> {
+    // The client of a load balancer may not be able to reach any proxy directly.
+    let client = target.peer.filter(|_| !target.entrance.is_balanced)?.ip();
+    let fits = |endpoint: &&Endpoint| {
+        (!endpoint.is_ipv6() || Library::of(target).takes_ipv6)
+            && match wanted {
+                Wanted::Only(kind) => kind.fits(endpoint, client),
+                Wanted::Any | Wanted::Nothing => true,
+            }
+    };
+    let refuges = &view.refuges[usize::from(target.entrance.is_encrypted)];
+    let refuges: Vec<&Endpoint> = refuges.iter().filter(fits).collect();
+    // The connections of one pool must get the same address.
+    let host = match client {
+        IpAddr::V4(ip) => crc32fast::hash(&ip.octets()),
+        IpAddr::V6(ip) => crc32fast::hash(&ip.octets()),
+    };
+    Some(refuges[(host as usize).checked_rem(refuges.len())?])
+}
+
 /// The SMIGRATED message, if any slots have another node. It has all changes, because a client
-/// takes the message from one node only.
-fn migrated(old: &View, new: &View) -> Option<Vec<u8>> {
+/// takes the message from one node only. node-redis cannot read one with an IPv6 address.
+fn migrated(old: &View, new: &View) -> Option<Rc<[u8]>> {
+    if old.nodes.iter().chain(&new.nodes).any(Endpoint::is_ipv6) {
+        return None;
+    }
     let (mut count, mut changes) = (0, Vec::new());
     for (from, had) in old.shares() {
         for (to, has) in new.shares() {
@@ -171,5 +276,5 @@ fn migrated(old: &View, new: &View) -> Option<Vec<u8>> {
     write::integer(&mut out, new.number as i64);
     write::array(&mut out, count);
     out.extend_from_slice(&changes);
-    (count > 0).then_some(out)
+    (count > 0).then(|| out.into())
 }

@@ -1,63 +1,97 @@
-//! MOVED from a proxy that stops. It makes a cluster client read the slots again and leave, before
-//! its connection is closed under a request.
+//! MOVED for a key of another node. Most libraries read the slots again only after a redirect, so
+//! this is how they learn that a proxy has joined or stops.
 //!
-//! The first MOVED answers a request that has arrived alone: ioredis and node-redis fail a pipeline
-//! that is redirected in part. Later requests get it too, so that they do not overtake that one.
-//! Transactions are served.
+//! The node could serve the key, so it redirects only where that is harmless. The first MOVED for
+//! a slot answers a request that has arrived alone: ioredis and node-redis fail a pipeline that is
+//! redirected in part. Later requests for that slot get it too, so that they do not overtake that
+//! one. Transactions are served.
 
 use super::Modes;
-use super::cluster::key_slot;
-use crate::clients::Port;
+use crate::cluster_slots::key_slot;
 use crate::command::{self, Route};
 use crate::engine::core::{Call, Core, Flags, Flow};
+use crate::ids::SessionId;
+use crate::peers::View;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The state of a session while the proxy redirects.
+/// How long after a change of the nodes nobody is redirected, in microseconds. A node that does not
+/// have the new list yet would send the client back.
+const SETTLE_US: u64 = 250_000;
+
+/// The redirects of a shard.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
-    /// How many bytes its client had sent at its last request.
-    bytes_in: u64,
-    is_redirected: bool,
+pub(super) struct Redirects {
+    /// None is sent before this time.
+    from_us: u64,
+    /// The slots for which each session has got one.
+    sent: BTreeMap<SessionId, BTreeSet<u16>>,
+}
+
+impl Redirects {
+    pub(super) fn on_change(&mut self, core: &Core) {
+        *self = Self { from_us: core.now_us + SETTLE_US, sent: BTreeMap::new() };
+    }
+
+    pub(super) fn end_session(&mut self, session: SessionId) {
+        self.sent.remove(&session);
+    }
+}
+
+/// The error that names the node of a slot.
+pub(super) fn moved(view: &View, slot: u16) -> String {
+    let owner = view.owner(slot).map(ToString::to_string).unwrap_or_default();
+    format!("MOVED {slot} {owner}")
+}
+
+/// The slot by which a cluster client routes a request.
+fn slot_of(Call { id, request, .. }: Call<'_>) -> Option<u16> {
+    match id.command().route {
+        Route::Key => Some(key_slot(request.arg(1))),
+        Route::Keys | Route::Split(_) | Route::Blocking => {
+            let mut keys = Vec::new();
+            command::keys(id, request, &mut keys).ok()?;
+            Some(key_slot(request.arg(*keys.first()? as usize)))
+        }
+        _ => None,
+    }
 }
 
 impl Modes {
-    /// Makes requests be checked while the proxy redirects.
-    pub(super) fn update_redirects(&mut self, core: &mut Core) {
-        if std::mem::replace(&mut core.redirects, self.view.redirects) == self.view.redirects {
-            return;
-        }
-        core.mark_sessions();
-        let sessions = core.sessions.iter().filter(|(_, one)| one.entrance.port == Port::Cluster);
-        self.leaving = sessions
-            .map(|(session, one)| {
-                (session, Progress { bytes_in: one.bytes_in, ..Progress::default() })
-            })
-            .collect();
+    /// Whether a later request of the session could overtake one that was redirected.
+    pub(crate) fn has_redirected(&self, session: SessionId) -> bool {
+        self.redirects.sent.contains_key(&session)
     }
 
-    /// Answers a request of the cluster port with MOVED, if its client should leave now.
+    /// Answers a request of the cluster port with MOVED, if another node owns its key.
     pub(crate) fn redirect(&mut self, core: &mut Core, call: Call<'_>) -> Option<Flow> {
         let Call { session, id, request } = call;
-        if !core.redirects {
+        let target = &mut core.sessions[session];
+        let arrived = target.bytes_in - std::mem::replace(&mut target.bytes_seen, target.bytes_in);
+        let is_alone = arrived == request.bytes.len() as u64;
+        if !self.view.redirects || !is_alone && !self.has_redirected(session) {
             return None;
         }
-        let is_spared = core.now_us < self.spared_until_us(session);
-        let (target, progress) =
-            (&core.sessions[session], self.leaving.entry(session).or_default());
-        let arrived = target.bytes_in - std::mem::replace(&mut progress.bytes_in, target.bytes_in);
-        let is_due = progress.is_redirected || arrived == request.bytes.len() as u64;
-        let is_bound = target.watches() || target.flags.intersects(Flags::MULTI | Flags::REPLAYING);
-        let has_keys = matches!(
-            id.command().route,
-            Route::Key | Route::Keys | Route::Split(_) | Route::Blocking
-        );
-        if !is_due || is_spared || is_bound || !has_keys {
+        // A client that ignores replies would lose the request.
+        let is_bound = target.watches()
+            || target
+                .flags
+                .intersects(Flags::MULTI | Flags::REPLAYING | Flags::REPLY_OFF | Flags::REPLY_SKIP);
+        if is_bound || core.now_us < self.redirects.from_us {
             return None;
         }
-        let mut keys = Vec::new();
-        command::keys(id, request, &mut keys).ok()?;
-        let slot = key_slot(request.arg(*keys.first()? as usize));
-        let text = format!("MOVED {slot} {}", self.view.owner(slot)?);
-        progress.is_redirected = true;
-        Some(core.reject(session, id, &text))
+        let slot = slot_of(call)?;
+        if is_alone {
+            self.outdated.on_routed(session, slot);
+        }
+        if self.view.share.has(slot) {
+            return None;
+        }
+        let is_due = is_alone && core.now_us >= self.spared_until_us(session)
+            || self.redirects.sent.get(&session).is_some_and(|slots| slots.contains(&slot));
+        if !is_due {
+            return None;
+        }
+        self.redirects.sent.entry(session).or_default().insert(slot);
+        Some(core.reject(session, id, &moved(&self.view, slot)))
     }
 }

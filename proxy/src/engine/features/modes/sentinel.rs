@@ -37,10 +37,18 @@ const SUBCOMMANDS: [(&str, bool); 9] = [
     ("slaves", true),
 ];
 
+/// Valkey's names for some of them.
+const SYNONYMS: [(&str, &str); 3] = [
+    ("get-primary-addr-by-name", "get-master-addr-by-name"),
+    ("primaries", "masters"),
+    ("primary", "master"),
+];
+
 /// A session of the Sentinel port.
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
-    is_logged_in: bool,
+    /// The user that it has logged in as.
+    user: Option<String>,
     /// Its channels, and its patterns.
     names: [BTreeSet<Vec<u8>>; 2],
 }
@@ -54,6 +62,12 @@ impl Watcher {
 /// Whether a request is SENTINEL, which the table of commands does not have.
 pub(crate) fn is_sentinel(request: &Request<'_>) -> bool {
     request.arg(0).eq_ignore_ascii_case(b"sentinel")
+}
+
+/// Whether a real Sentinel has a command of the table.
+pub(crate) fn is_known_to_sentinels(name: &str) -> bool {
+    let container = name.split_once('|').map_or(name, |(container, _)| container);
+    ["acl", "client", "command", "publish", "shutdown"].contains(&container)
 }
 
 impl Modes {
@@ -75,7 +89,7 @@ impl Modes {
             user.lets_in(password) && (own.is_empty() || !user.needs_no_password())
         });
         if is_own || is_of_user {
-            self.watchers.entry(session).or_default().is_logged_in = true;
+            self.watchers.entry(session).or_default().user = Some(shown(name));
         }
         is_own || is_of_user
     }
@@ -83,7 +97,12 @@ impl Modes {
     /// Whether a session of the Sentinel port may run its commands.
     pub(crate) fn is_logged_in(&self, core: &Core, session: SessionId) -> bool {
         core.settings.config.proxy_sentinel_auth.is_empty()
-            || self.watchers.get(&session).is_some_and(|watcher| watcher.is_logged_in)
+            || self.watchers.get(&session).is_some_and(|watcher| watcher.user.is_some())
+    }
+
+    /// The user of a session of the Sentinel port.
+    pub(crate) fn user_of(&self, session: SessionId) -> &str {
+        self.watchers.get(&session).and_then(|watcher| watcher.user.as_deref()).unwrap_or(DEFAULT)
     }
 
     /// How many channels, patterns and shard channels a session of the Sentinel port has.
@@ -184,15 +203,16 @@ pub(crate) fn sentinel(
     if request.len() < 2 {
         return Err(wrong_arity("sentinel"));
     }
-    let is_asked = |(name, _): &&(&str, bool)| request.arg(1).eq_ignore_ascii_case(name.as_bytes());
-    let Some(&(subcommand, is_of_master)) = SUBCOMMANDS.iter().find(is_asked) else {
+    let asked = shown(request.arg(1)).to_ascii_lowercase();
+    let meant = SYNONYMS.iter().find(|it| it.0 == asked).map_or(&*asked, |it| it.1);
+    let Some(&(subcommand, is_of_master)) = SUBCOMMANDS.iter().find(|it| it.0 == meant) else {
         return Err(format!(
             "ERR unknown subcommand '{}'. Try SENTINEL HELP.",
             shown(request.arg(1))
         ));
     };
     if request.len() != 2 + usize::from(is_of_master) {
-        return Err(wrong_arity(&format!("sentinel|{subcommand}")));
+        return Err(wrong_arity(&format!("sentinel|{asked}")));
     }
     let (name, mut out) = (&core.settings.config.product_name, Vec::new());
     let is_unknown = is_of_master && request.arg(2) != name.as_bytes();

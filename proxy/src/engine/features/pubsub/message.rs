@@ -107,15 +107,24 @@ impl PubSub {
         }
     }
 
-    /// Sends a message to every session that is subscribed to this name.
+    /// Sends a message to every session that is subscribed to this name. The cluster port gets
+    /// keyspace notifications only for its own keys.
     pub(super) fn spread(&mut self, core: &mut Core, form: Form, name: &[u8], bytes: &[u8]) {
         let Some(topic) = self.find(form, name) else { return };
         // The set is moved out during the loop. Sending output never changes it: subscriptions end
         // only when a connection is closed.
         let subscribers = std::mem::take(&mut self.topics[topic as usize].subscribers);
-        self.counters.delivered += subscribers.len() as u64;
+        let of_other_node = !core.node_share.is_all()
+            && read(bytes)
+                .and_then(|message| message.subject())
+                .is_some_and(|subject| !core.node_share.has_key(subject.key));
+        let is_meant = |core: &Core, session| !of_other_node || core.share_of(session).is_all();
         let mut forms = Forms { resp2: None, resp3: None };
         for session in &subscribers {
+            if !is_meant(core, *session) {
+                continue;
+            }
+            self.counters.delivered += 1;
             let protocol = core.sessions[*session].protocol;
             if bytes.len() < SHARED_BYTES_MIN {
                 match protocol {
@@ -134,7 +143,8 @@ impl PubSub {
         // Before a server has confirmed, its messages belong to an earlier subscription.
         let counts = target.places.iter().any(|place| place.word == SubscriptionState::Confirmed);
         let waiting = target.waiting.keys().filter(|session| !subscribers.contains(session));
-        let waiting: Vec<SessionId> = waiting.filter(|_| counts).copied().collect();
+        let waiting: Vec<SessionId> =
+            waiting.copied().filter(|it| counts && is_meant(core, *it)).collect();
         target.subscribers = subscribers;
         for session in waiting {
             let message = forms.get(core.sessions[session].protocol, bytes);

@@ -14,12 +14,13 @@
 //! - [`refused`] retries subscriptions that a server has refused.
 //! - [`message`] delivers messages, and [`hold`] keeps them in order while a slot moves.
 //! - [`notification`] reads keyspace notifications, and [`owner`] drops those about copies of keys.
-//! - [`counts`] counts subscribers.
+//! - [`counts`] counts subscribers for the servers, and [`census`] for the cluster port.
 //! - [`follow`] applies a new topology.
 //!
 //! A client gets its confirmation after every server that matters has confirmed. So it misses
 //! nothing that is published afterwards.
 
+mod census;
 mod counts;
 mod feed;
 mod follow;

@@ -34,6 +34,12 @@ pub(super) fn may_match_keyspace(pattern: &[u8]) -> bool {
     is_of_keyspace(pattern) || KINDS.iter().any(|(start, _)| start.starts_with(&pattern[..plain]))
 }
 
+/// The name of the key in a channel or a pattern, or the pattern for it, if there is one.
+pub(super) fn key_in(name: &[u8]) -> Option<&[u8]> {
+    let rest = name.strip_prefix(b"__keyspace@").or_else(|| name.strip_prefix(b"__subkeyspace@"));
+    Some(split(rest?, b':')?.1)
+}
+
 /// The key that a notification is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Subject<'a> {

@@ -61,6 +61,14 @@ fn redirected(tracking: Option<&Tracking>) -> i64 {
     tracking.map_or(-1, |tracking| tracking.redirect().unwrap_or(0) as i64)
 }
 
+/// Checks CLIENT TRACKING for a port that has no keys, and shows no other clients.
+pub(crate) fn check_without_keys(request: &Request<'_>) -> Result<(), String> {
+    match Options::read(request, None)? {
+        Some(asked) if asked.options.redirect.is_some() => Err(NO_CLIENT.to_owned()),
+        _ => Ok(()),
+    }
+}
+
 impl Tracking {
     pub(crate) fn is_bcast(&self) -> bool {
         self.options.bcast

@@ -151,7 +151,8 @@ impl Transactions {
         let Call { session, id, request } = call;
         // Such a user may not see the reserved keys; see `queue_fan_out`.
         let acts = core.sessions[session].flags.contains(SessionFlags::ACTS);
-        if acts || !core.is_whole(self.next_database(core, session)) {
+        let is_of_node = !core.share_of(session).is_all();
+        if acts || is_of_node || !core.is_whole(self.next_database(core, session)) {
             return self.queue_after(core, call);
         }
         let bytes = listing::request_for(request);

@@ -49,6 +49,6 @@ impl Core {
 
     /// Whether requests for any master have to be checked before they are routed.
     pub(crate) fn needs_checks(&self) -> bool {
-        self.redirects || self.routes.servers.iter().any(|server| server.needs_checks())
+        self.routes.servers.iter().any(|server| server.needs_checks())
     }
 }

@@ -313,7 +313,7 @@ impl Core {
 
     /// The digest of the script that a client calls. A new script is remembered, and one that is
     /// called by its digest is kept.
-    fn called_script(&mut self, id: CommandId, request: &Request<'_>) -> Option<Digest> {
+    pub(crate) fn called_script(&mut self, id: CommandId, request: &Request<'_>) -> Option<Digest> {
         if matches!(id, ids::EVALSHA | ids::EVALSHA_RO) {
             let digest = digest_in(request)?;
             let unix_us = self.unix_us();

@@ -1,0 +1,163 @@
+//! Commands that cluster clients send to every master, expecting each to answer for its own part.
+//!
+//! A node owns the keys and the shard channels in its slots, and the subscribers that are connected
+//! to it. Functions and snapshots belong to the servers, which all nodes share. So a request about
+//! them arrives once per node, and must not fail because it has run before.
+
+use super::Modes;
+use super::redirect::moved;
+use crate::cluster_slots::{Share, key_slot, pattern_slot};
+use crate::command::{FanOut, ids, is_option};
+use crate::engine::core::{Call, Core, Flags};
+use crate::engine::features::fanout::SCAN_OF_OTHER_SHARE;
+use crate::resp::{Protocol, Request, encode, write};
+
+/// Libraries read the slots again after this class of errors, and some repeat the request.
+const NODE_HAS_JOINED: &str = "CLUSTERDOWN a node has joined, so the nodes that this client knows \
+                               may lack some slots: read CLUSTER SLOTS, and ask again";
+
+/// How a node runs a command that concerns every server.
+pub(crate) enum Part {
+    /// As this kind of fan-out, for the keys or shard channels in these slots.
+    Run(FanOut, Share),
+    /// Unless another node has just run it.
+    RunOnce,
+    /// By counting the subscribers of this proxy.
+    Count,
+    /// Not at all: this is the reply.
+    Reply(Vec<u8>),
+    /// Not at all: this is the error.
+    Refuse(String),
+}
+
+impl Modes {
+    /// The part of this node in a command of the cluster port.
+    pub(crate) fn part(&mut self, core: &Core, call: Call<'_>, what: FanOut) -> Part {
+        let Call { id, request, .. } = call;
+        if !self.view.has_other_nodes() {
+            return Part::Run(what, Share::ALL);
+        }
+        match id {
+            ids::FUNCTION_LOAD | ids::FUNCTION_RESTORE | ids::FUNCTION_DELETE => Part::RunOnce,
+            ids::BGSAVE | ids::BGREWRITEAOF => Part::Run(FanOut::Repeated, Share::ALL),
+            // A server says what is wrong with it.
+            ids::PUBSUB_CHANNELS | ids::PUBSUB_SHARDCHANNELS if request.len() > 3 => {
+                Part::Run(what, Share::ALL)
+            }
+            _ if self.view.needs_long_cursors => self.part_beside_older_nodes(core, call, what),
+            ids::SCAN if !is_first_page(request) => self.part_of_later_page(call),
+            ids::SCAN
+            | ids::KEYS
+            | ids::DBSIZE
+            | ids::RANDOMKEY
+            | ids::FLUSHDB
+            | ids::FLUSHALL
+            | ids::PUBSUB_CHANNELS
+            | ids::PUBSUB_NUMPAT
+            | ids::PUBSUB_NUMSUB
+            | ids::PUBSUB_SHARDCHANNELS
+            | ids::PUBSUB_SHARDNUMSUB => self.own_part(core, call, what),
+            _ => Part::Run(what, Share::ALL),
+        }
+    }
+
+    /// The error for a flush in a transaction. Only a flush of all slots runs in one step.
+    pub(crate) fn refusal_in_transaction(
+        &self,
+        core: &Core,
+        call: Call<'_>,
+    ) -> Option<&'static str> {
+        let is_refused = matches!(call.id, ids::FLUSHDB | ids::FLUSHALL)
+            && core.sessions[call.session].flags.contains(Flags::MULTI)
+            && !self.view.share.is_all();
+        is_refused.then_some(
+            "ERR one of several nodes cannot be flushed in a transaction: send the flush alone",
+        )
+    }
+
+    fn own_part(&mut self, core: &Core, call: Call<'_>, what: FanOut) -> Part {
+        let (Call { session, id, .. }, share) = (call, self.view.share);
+        let named = slots_named(call);
+        // Some clients send such a request only to the node that has the slot.
+        if let Some(slot) = self.outdated.take_lost_slot(session, &named, share) {
+            return Part::Refuse(moved(&self.view, slot));
+        }
+        if named.is_empty() && self.outdated.take_new_node(session) {
+            return Part::Refuse(NODE_HAS_JOINED.to_owned());
+        }
+        if matches!(id, ids::PUBSUB_CHANNELS | ids::PUBSUB_NUMPAT | ids::PUBSUB_NUMSUB) {
+            return Part::Count;
+        }
+        let share = match named[..] {
+            [slot] if share.has(slot) => Share::ALL,
+            [_] => Share::NONE,
+            _ => share,
+        };
+        match nothing(call, core.sessions[session].protocol).filter(|_| share == Share::NONE) {
+            Some(reply) => Part::Reply(reply),
+            None => Part::Run(what, share),
+        }
+    }
+
+    fn part_of_later_page(&self, call: Call<'_>) -> Part {
+        match self.view.share {
+            // The node had the pattern's slot when the scan began, and any node can end it.
+            _ if !slots_named(call).is_empty() => Part::Run(FanOut::Scan, Share::ALL),
+            Share::NONE => Part::Refuse(SCAN_OF_OTHER_SHARE.to_owned()),
+            share => Part::Run(FanOut::Scan, share),
+        }
+    }
+
+    /// Before release 0.5, the first node lists everything and the others nothing. All nodes must
+    /// follow one rule, so that one holds for as long as such a proxy runs.
+    fn part_beside_older_nodes(&self, core: &Core, call: Call<'_>, what: FanOut) -> Part {
+        let is_first = self.view.nodes.first() == self.view.node.as_ref();
+        let runs_anywhere = matches!(call.id, ids::RANDOMKEY | ids::PUBSUB_SHARDNUMSUB)
+            || call.id == ids::SCAN && !is_first_page(call.request);
+        match nothing(call, core.sessions[call.session].protocol) {
+            Some(reply) if !is_first && !runs_anywhere => Part::Reply(reply),
+            _ => Part::Run(what, Share::ALL),
+        }
+    }
+}
+
+fn is_first_page(request: &Request<'_>) -> bool {
+    request.arg(1).iter().all(|digit| *digit == b'0')
+}
+
+/// The slots that a request is about; none if it may be about all.
+fn slots_named(Call { id, request, .. }: Call<'_>) -> Vec<u16> {
+    let pattern = match id {
+        ids::PUBSUB_SHARDNUMSUB => {
+            return (2..request.len()).map(|at| key_slot(request.arg(at))).collect();
+        }
+        ids::KEYS => Some(1),
+        ids::PUBSUB_SHARDCHANNELS if request.len() == 3 => Some(2),
+        ids::SCAN => {
+            let values = (3..request.len()).step_by(2);
+            values.rev().find(|at| is_option(request.arg(at - 1), b"match"))
+        }
+        _ => None,
+    };
+    Vec::from_iter(pattern.and_then(|at| pattern_slot(request.arg(at))))
+}
+
+/// The reply of a node that has nothing, if the request only reads.
+fn nothing(Call { id, request, .. }: Call<'_>, protocol: Protocol) -> Option<Vec<u8>> {
+    Some(match id {
+        ids::SCAN => b"*2\r\n$1\r\n0\r\n*0\r\n".to_vec(),
+        ids::KEYS | ids::PUBSUB_CHANNELS | ids::PUBSUB_SHARDCHANNELS => b"*0\r\n".to_vec(),
+        ids::DBSIZE | ids::PUBSUB_NUMPAT => encode::integer(0),
+        ids::RANDOMKEY => encode::null(protocol),
+        ids::PUBSUB_NUMSUB | ids::PUBSUB_SHARDNUMSUB => {
+            let mut out = Vec::new();
+            write::array(&mut out, 2 * (request.len() - 2));
+            for at in 2..request.len() {
+                write::bulk(&mut out, request.arg(at));
+                write::integer(&mut out, 0);
+            }
+            out
+        }
+        _ => return None,
+    })
+}

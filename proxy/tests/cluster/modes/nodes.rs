@@ -1,0 +1,157 @@
+//! What a node does beyond Redis Cluster: for clients with an old view, and on shared servers.
+
+use super::{LONG_DRAIN, Node, connect, join, leave, owner, scan, start};
+use codis_testbed::{Client, Value, encode, eventually, sized};
+use std::thread;
+
+fn clients(nodes: &[Node]) -> Vec<Client> {
+    nodes.iter().map(|node| connect(node.cluster)).collect()
+}
+
+/// Stores this many keys through the ordinary port, and returns them.
+fn fill(client: &mut Client, count: usize) -> Vec<String> {
+    let keys: Vec<String> = (0..count).map(|number| format!("key:{number}")).collect();
+    for some in keys.chunks(1000) {
+        let pairs = some.iter().flat_map(|key| [key.as_str(), "v"]);
+        assert_eq!(client.call(&Vec::from_iter(["MSET"].into_iter().chain(pairs))), Value::ok());
+    }
+    keys
+}
+
+/// A hash tag that the node at `place` has among `count` nodes, for each pair.
+fn tag_at(places: &[(usize, usize)]) -> String {
+    let fits = |tag: &String| places.iter().all(|(place, count)| owner(tag, *count) == *place);
+    (0..).map(|number| format!("{{{number}}}")).find(fits).expect("there is one")
+}
+
+fn fails_with(reply: &Value, start: &str) -> bool {
+    reply.error().is_some_and(|text| text.starts_with(start))
+}
+
+#[test]
+fn only_a_request_that_comes_alone_begins_the_redirects_for_its_slot() {
+    let (_bed, nodes) = start(2);
+    let moved = Some(format!("MOVED 12182 127.0.0.1:{}", nodes[1].cluster));
+    eventually("it redirects", || connect(nodes[0].cluster).run("GET foo").error() == moved);
+    let mut client = connect(nodes[0].cluster);
+    assert_eq!(client.pipeline(&["SET foo 1", "GET foo"]), [Value::ok(), Value::bulk("1")]);
+    for line in ["MULTI", "INCR foo"] {
+        assert_eq!(client.run(line).error(), None, "a transaction is served");
+    }
+    assert_eq!(client.run("EXEC").items(), [Value::Integer(2)]);
+    eventually("its shard redirects", || client.run("GET foo").error() == moved);
+    let other = format!("GET {}", tag_at(&[(1, 2)]));
+    let replies = client.pipeline(&["INCR foo", &other]);
+    assert_eq!((replies[0].error(), replies[1].is_null()), (moved, true));
+    assert_eq!(nodes[0].proxy.client().run("GET foo").text(), "2");
+}
+
+#[test]
+fn a_client_with_an_old_view_is_told_before_it_gets_a_part_of_the_keys() {
+    let (bed, mut nodes) = start(2);
+    let keys = fill(&mut nodes[0].proxy.client(), 300);
+    let lost = tag_at(&[(0, 2), (1, 3)]);
+    let first = nodes[0].cluster;
+    let [mut lister, mut flusher, mut by_tag, mut busy, mut informed, mut scanner] =
+        [first; 6].map(connect);
+    let cursor = scanner.run("SCAN 0").items()[0].text();
+    assert!(cursor.parse::<u64>().is_ok_and(|number| number < 1 << 53));
+    for client in [&mut lister, &mut flusher, &mut by_tag, &mut busy, &mut informed] {
+        client.run("PING");
+    }
+    join(&bed, &mut nodes, LONG_DRAIN);
+
+    assert!(fails_with(&flusher.run("FLUSHDB"), "CLUSTERDOWN a node has joined"));
+    assert!(fails_with(&lister.run("KEYS *"), "CLUSTERDOWN a node has joined"));
+    let own = keys.iter().filter(|key| owner(key, 3) == 0).count();
+    assert_eq!(lister.run("KEYS *").items().len(), own, "it is told once");
+    let redirect = by_tag.run(&format!("SCAN 0 MATCH {lost}*"));
+    assert!(redirect.error().is_some_and(|it| it.ends_with(&format!(":{}", nodes[1].cluster))));
+    assert!(fails_with(
+        &scanner.run(&format!("SCAN {cursor}")),
+        "CLUSTERDOWN the nodes have changed"
+    ));
+
+    informed.run("CLUSTER SLOTS");
+    eventually("it redirects", || fails_with(&busy.run(&format!("GET {lost}")), "MOVED"));
+    keys[..100].iter().for_each(|key| drop(busy.call(&["GET", key])));
+    for client in [&mut informed, &mut busy] {
+        assert_eq!(client.run("DBSIZE").integer(), own as i64, "it knows");
+    }
+
+    // Whoever knows the nodes that are left needs no error.
+    let mut all = clients(&nodes);
+    all.iter_mut().for_each(|client| drop(client.run("PING")));
+    let _old = leave(&mut nodes, 0);
+    assert_eq!(all.iter_mut().map(|it| scan(it, "").items().len()).sum::<usize>(), keys.len());
+}
+
+#[test]
+fn a_subscriber_that_would_miss_keyspace_notifications_is_disconnected() {
+    let (bed, mut nodes) = start(2);
+    let (kept, lost) = (tag_at(&[(0, 3)]), tag_at(&[(0, 2), (1, 3)]));
+    let listen = |port: u16, line: &str| {
+        let mut client = connect(port);
+        client.run(line);
+        client
+    };
+    let (first, events) = (nodes[0].cluster, "SUBSCRIBE __keyevent@0__:expired");
+    let deprived =
+        [listen(first, events), listen(first, &format!("PSUBSCRIBE __keyspace@*__:{lost}*"))];
+    let mut others = vec![
+        listen(first, &format!("SUBSCRIBE __keyspace@0__:{kept}")),
+        listen(first, &format!("PSUBSCRIBE __keyspace@0__:{kept}*")),
+        listen(first, &format!("SUBSCRIBE {lost}")),
+        listen(nodes[0].proxy.port(), events),
+    ];
+    join(&bed, &mut nodes, LONG_DRAIN);
+    assert!(deprived.into_iter().all(|mut client| client.is_closed()));
+    others.push(listen(nodes[2].cluster, events));
+    let _old = leave(&mut nodes, 1);
+    for client in &mut others {
+        assert_eq!(client.run("PING").items()[0].text(), "pong");
+    }
+}
+
+#[test]
+fn a_flush_removes_the_keys_of_its_node_and_no_others_while_slots_move() {
+    let (bed, nodes) = start(2);
+    let mut data = nodes[0].proxy.client();
+    for round in 0..sized(1, 6) {
+        // That is too many to count, so DBSIZE is an estimate.
+        let keys = fill(&mut data, sized(10_500, 200_000));
+        let sizes: Vec<i64> =
+            clients(&nodes).iter_mut().map(|it| it.run("DBSIZE").integer()).collect();
+        assert_eq!(sizes, [keys.len() as i64 / 2; 2]);
+        let mut flushed = connect(nodes[round % 2].cluster);
+        let line =
+            format!("slots migrate --beg 0 --end 300 --gid {} --confirm --wait", 2 - round % 2);
+        thread::scope(|scope| {
+            scope.spawn(|| bed.admin.run(&line));
+            thread::sleep(std::time::Duration::from_millis(100 * round as u64));
+            assert_eq!(flushed.run(["FLUSHALL", "FLUSHDB ASYNC"][round % 2]), Value::ok());
+        });
+        let left = keys.iter().filter(|key| owner(key, 2) != round % 2).map(Value::bulk);
+        assert!(data.run("KEYS *").sorted() == Value::Array(left.collect()).sorted());
+    }
+    assert_eq!(bed.servers[0][0].client().run("EXISTS __codis_tick__").integer(), 1);
+}
+
+#[test]
+fn a_change_of_functions_may_come_to_all_nodes_at_once_and_many_times() {
+    let (_bed, nodes) = start(3);
+    let mut clients = clients(&nodes);
+    if clients[0].run("FUNCTION LIST").error().is_some() {
+        return codis_testbed::not_applicable("the server has no functions");
+    }
+    let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
+    for _ in 0..sized(3, 60) {
+        for (request, reply) in [
+            (["FUNCTION", "LOAD", library], Value::bulk("lib")),
+            (["FUNCTION", "DELETE", "lib"], Value::ok()),
+        ] {
+            clients.iter_mut().for_each(|client| client.send(encode(&request)));
+            assert_eq!(Vec::from_iter(clients.iter_mut().map(Client::read)), vec![reply; 3]);
+        }
+    }
+}
