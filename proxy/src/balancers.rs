@@ -19,6 +19,9 @@ use tokio::net::TcpStream;
 /// retransmission.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The pause between two checks for the second byte of a connection.
+const SECOND_BYTE_PAUSE: Duration = Duration::from_millis(20);
+
 /// How many bytes are inspected at a time. Nearly all headers are shorter, and none exceeds 64 KB.
 const PIECE_BYTES: usize = 512;
 
@@ -100,13 +103,16 @@ pub async fn read_header(socket: OwnedFd, idle: impl Future<Output = ()>) -> Hea
 }
 
 /// Removes the header before an HTTP request, if there is one. Some load balancers check health
-/// without it.
+/// without it. The caller limits the time.
 ///
 /// # Errors
 /// The header is invalid, or the connection has failed.
 pub async fn skip_header(stream: &mut TcpStream) -> io::Result<()> {
     let mut start = [0; 2];
-    stream.peek(&mut start).await?;
+    // `P` may begin either. A peek does not wait for more bytes.
+    while stream.peek(&mut start).await? == 1 && start[0] == b'P' {
+        tokio::time::sleep(SECOND_BYTE_PAUSE).await;
+    }
     // No method of the admin pages begins like either version.
     if matches!(&start, b"PR" | [b'\r', _]) {
         take_header(stream).await?;

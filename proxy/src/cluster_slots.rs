@@ -35,6 +35,8 @@ pub fn pattern_slot(pattern: &[u8]) -> Option<u16> {
 pub struct Share {
     start: u16,
     end: u16,
+    /// The slots from here on are included too; see [`Share::covering`].
+    tail: u16,
     tag: u8,
 }
 
@@ -46,10 +48,10 @@ impl Default for Share {
 
 impl Share {
     /// That of a single node, and of the ordinary port.
-    pub const ALL: Self = Self { start: 0, end: CLUSTER_SLOTS, tag: 0 };
+    pub const ALL: Self = Self { start: 0, end: CLUSTER_SLOTS, tail: CLUSTER_SLOTS, tag: 0 };
 
     /// That of a proxy which is not in the list, because it starts or stops.
-    pub const NONE: Self = Self { start: 0, end: 0, tag: 0 };
+    pub const NONE: Self = Self { start: 0, end: 0, tail: CLUSTER_SLOTS, tag: 0 };
 
     /// That of the node at this place, from 0, among `count` nodes.
     #[must_use]
@@ -57,10 +59,17 @@ impl Share {
         let start = |place: usize| (place * usize::from(CLUSTER_SLOTS) / count) as u16;
         let number = (count * (count - 1) / 2 + place) as u64;
         let tag = number.checked_sub(1).map_or(0, |number| 1 + number % (SHARE_TAGS - 1));
-        Self { start: start(place), end: start(place + 1), tag: tag as u8 }
+        Self { start: start(place), end: start(place + 1), tail: CLUSTER_SLOTS, tag: tag as u8 }
     }
 
-    /// Its slots.
+    /// The same with the slots from `tail` on, which belong to nodes that a client does not ask.
+    #[must_use]
+    pub fn covering(self, tail: u16) -> Self {
+        let tag = 1 + (self.tag() + SHARE_TAGS / 2) % (SHARE_TAGS - 1);
+        Self { tail: tail.max(self.end), tag: tag as u8, ..self }
+    }
+
+    /// The node's own slots.
     #[must_use]
     pub fn slots(self) -> Range<u16> {
         self.start..self.end
@@ -75,7 +84,7 @@ impl Share {
     /// Whether it has a slot.
     #[must_use]
     pub fn has(self, slot: u16) -> bool {
-        self.slots().contains(&slot)
+        self.slots().contains(&slot) || slot >= self.tail
     }
 
     /// Whether it has the slot of a key or of a shard channel.
@@ -95,7 +104,7 @@ impl Share {
     #[must_use]
     pub fn part_of(self, total: i64) -> i64 {
         let before = |slot: u16| total * i64::from(slot) / i64::from(CLUSTER_SLOTS);
-        before(self.end) - before(self.start)
+        before(self.end) - before(self.start) + total - before(self.tail)
     }
 }
 

@@ -85,10 +85,14 @@ pub struct View {
     pub master: Option<Endpoint>,
     /// Whether this proxy stops.
     pub is_leaving: bool,
-    /// Whether requests for the slots of other nodes get MOVED. All nodes must agree on the slots.
+    /// Whether requests for the slots of other nodes get MOVED.
     pub redirects: bool,
+    /// Whether the list comes from the leader, so that all proxies get it at the same time.
+    pub is_current: bool,
     /// If it stops: the best proxies for its clients without TLS, and for those with TLS.
     pub refuges: [Vec<Endpoint>; 2],
+    /// The ports that it announces to these clients.
+    pub ports: [Option<u16>; 2],
     /// Whether a proxy before release 0.5 may run. It cannot check short cursors, and owns no keys.
     pub needs_long_cursors: bool,
     /// The replicas that serve reads.
@@ -106,7 +110,7 @@ impl View {
         let all = |address: &dyn Fn(&Peer) -> &str| endpoints(me, &peers, address);
         let (node, sentinel) =
             (Endpoint::parse(&me.cluster_addr), Endpoint::parse(&me.sentinel_addr));
-        let mut view = Self { number: list.number, is_leaving, ..Self::default() };
+        let mut view = Self { number: list.number, is_leaving, is_current, ..Self::default() };
         let has_older_leader = list.number > 0 && !list.knows_short_cursors;
         view.needs_long_cursors = list.needs_long_cursors || has_older_leader;
         if let Some(node) = &node {
@@ -125,7 +129,7 @@ impl View {
                 None => Share::NONE,
             };
             // The others send clients to a proxy that starts before it finds itself in the list.
-            view.redirects = is_current && !view.share.is_all() && (is_leaving || place.is_some());
+            view.redirects = !is_gone && !view.share.is_all() && (is_leaving || place.is_some());
         }
         if let Some(sentinel) = &sentinel {
             view.sentinels =
@@ -136,6 +140,7 @@ impl View {
         }
         if view.is_leaving {
             view.refuges = [false, true].map(|is_encrypted| refuges(me, &peers, is_encrypted));
+            view.ports = [false, true].map(|it| Some(Endpoint::parse(ordinary(me, it))?.port));
         }
         view.replicas = list.replica_processes.iter().copied().map(Process).collect();
         Self { node, sentinel, ..view }
@@ -314,10 +319,9 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_redirects_only_when_the_others_have_the_same_list() {
+    fn a_proxy_without_slots_redirects_only_when_the_others_know_that_it_stops() {
         let (me, other) = (peer("a"), peer("b"));
         assert!(view(&me, &[&me, &other], SERVING).redirects);
-        assert!(!view(&me, &[&me, &other], Standing { is_current: false, ..SERVING }).redirects);
         assert!(!view(&me, &[&other], SERVING).redirects);
         assert!(view(&me, &[&other], LEAVING).redirects);
         let cut_off = view(&me, &[&me, &other], Standing { is_current: false, ..LEAVING });

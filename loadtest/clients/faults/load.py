@@ -10,8 +10,8 @@ from collections import Counter
 
 from product import NAME
 
-# Enough that a client in cluster mode has some on every proxy.
-LISTS = 24
+# Enough that a client in cluster mode has eight on every proxy, which shows that it knows them all.
+LISTS = 64
 PAUSE_SECONDS = 0.03
 
 

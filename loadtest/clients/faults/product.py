@@ -11,7 +11,8 @@ import time
 import redis
 
 NAME = "clients"
-PROXIES = 3
+# Another one joins later.
+PROXIES = 2
 GROUPS = 2
 # With `write_acks=1`, a group needs a replica after its failover too.
 REPLICAS = 2
@@ -136,10 +137,9 @@ class Product:
         processes.serve("meta", [programs / "codis-meta", "-c", config], port)
         self.groups = {gid: self.add_group(gid) for gid in range(1, GROUPS + 1)}
         self.admin("config set write_acks=1")
-        ports = [next(processes.ports) for _ in range(4)]
-        self.proxies = [
-            Proxy(n, ports, processes, programs, self.meta) for n in range(1, PROXIES + 1)
-        ]
+        self.ports, self.proxies = [next(processes.ports) for _ in range(4)], []
+        for _ in range(PROXIES):
+            self.add_proxy()
         for gid in self.groups:
             wait_until(lambda gid=gid: self.replicas(gid) == REPLICAS, f"group {gid} has replicas")
         wait_until(lambda: self.admin("status", check=False) == 0, "the product has no problem")
@@ -150,6 +150,11 @@ class Product:
         if check and done.returncode:
             raise RuntimeError(f"codis-admin {arguments}: {done.stdout}{done.stderr}")
         return done.returncode
+
+    def add_proxy(self):
+        number = len(self.proxies) + 1
+        self.proxies.append(Proxy(number, self.ports, self.processes, self.programs, self.meta))
+        return self.proxies[-1]
 
     def add_group(self, gid):
         """Returns the process of each server, by its port."""

@@ -1,7 +1,7 @@
 """Runs client libraries in each of their modes during faults: run.py PROGRAMS PACKAGES FOLDER
 
-PROGRAMS has the programs of Codis, PACKAGES has client.mjs with its packages, and FOLDER gets the
-logs. See ../README.md.
+PROGRAMS has the programs of Codis, PACKAGES has client.mjs with its packages and the built
+client.go, and FOLDER gets the logs. See ../README.md.
 """
 
 import faulthandler
@@ -21,19 +21,22 @@ MODES = {
     "node-redis": ["standalone", "maintenance", "cluster", "sentinel"],
     "phpredis": ["standalone", "cluster", "sentinel"],
     "valkey-glide": ["standalone", "cluster"],
+    "go-redis": ["sentinel"],
 }
 # These do not hear of a drain, and leave when their connection closes: the clients of the load
 # balancer, and those that do not subscribe to a Sentinel.
 NOT_NOTIFIED = {f"{name}/standalone" for name in MODES} | {"redis-py/sentinel", "phpredis/sentinel"}
+# It crashes on a redirect to a node that it does not know, so it gets none.
+KEEPS_ITS_NODES = "phpredis/cluster"
 
 
 class Test:
     def __init__(self, product, packages):
-        self.product, self.failures = product, []
+        self.product, self.failures, self.joined = product, [], None
         # All clients begin with this proxy, and it is the one that drains.
         self.first = product.named_by_sentinel()
         self.others = [proxy for proxy in product.proxies if proxy is not self.first]
-        self.reader = connect(self.others[-1].port, self.others[-1].host)
+        self.reader = connect(self.others[0].port, self.others[0].host)
         self.clients = self.start_clients(packages)
         self.keys = [key for client in self.clients for key in client.keys]
         self.keys += [f"other:{n}" for n in range(500)]
@@ -48,6 +51,7 @@ class Test:
         here = Path(__file__).resolve().parent
         python, node = [sys.executable, here / "client.py"], ["node", packages / "client.mjs"]
         programs = {"redis-py": python, "valkey-glide": python, "ioredis": node, "node-redis": node}
+        programs["go-redis"] = [packages / "go-redis"]
         programs["phpredis"] = ["php", "-d", "display_errors=stderr", here / "client.php"]
         proxies = [self.first, *self.others]
         seeds = {
@@ -115,6 +119,7 @@ class Test:
     def check_spread(self, proxies):
         """Clients in cluster mode must use all these proxies."""
         missing = {(c, proxy) for c in self.clients for proxy in proxies if c.mode == "cluster"}
+        missing -= {(c, self.joined) for c in self.clients if c.name == KEEPS_ITS_NODES}
         for _ in range(10):
             users = dict(zip(proxies, self.users(proxies), strict=True))
             missing = {(c, proxy) for c, proxy in missing if c.name not in users[proxy]}
@@ -126,6 +131,16 @@ class Test:
     def without_faults(self):
         self.settle()
         self.check_spread(self.product.proxies)
+        self.check_lists_of_keys()
+
+    def a_proxy_joins(self):
+        self.joined = self.product.add_proxy()
+        self.others.append(self.joined)
+        # The later steps stop the other two.
+        self.reader = connect(self.joined.port, self.joined.host)
+        self.check_spread(self.product.proxies)
+        self.settle()
+        self.check_writes()
         self.check_lists_of_keys()
 
     def a_master_is_killed(self):
@@ -186,6 +201,7 @@ class Test:
     def run(self):
         for step in (
             self.without_faults,
+            self.a_proxy_joins,
             self.a_master_is_killed,
             self.slots_move,
             self.a_proxy_drains,

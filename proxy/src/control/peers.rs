@@ -28,6 +28,19 @@ pub(super) struct Listed {
     pub(super) list: Peers,
     /// Whether the stream on which it came is still open.
     pub(super) is_current: bool,
+    /// It comes from an earlier process, whose place in it this one does not inherit.
+    pub(super) is_persisted: bool,
+}
+
+impl Listed {
+    pub(super) fn from_leader(list: Peers) -> Self {
+        Self { list, is_current: true, is_persisted: false }
+    }
+}
+
+/// Whether a proxy names other proxies to its clients while it serves.
+pub(super) fn shows_others(me: &Peer) -> bool {
+    !me.cluster_addr.is_empty() || !me.sentinel_addr.is_empty()
 }
 
 /// What the proxy knows about the others.
@@ -44,7 +57,7 @@ impl State {
     /// Tells the shards the view, if it has changed.
     pub(super) fn show_peers(&self) {
         let mut known = self.peers.lock();
-        let Listed { mut list, is_current } = known.listed.clone();
+        let Listed { mut list, is_current, .. } = known.listed.clone();
         list.peers.retain(|peer| !known.unreachable.contains(peer));
         // Clients ignore a notification whose number they have seen.
         list.number += known.unreachable.len() as u64;
@@ -64,7 +77,7 @@ impl State {
     pub(super) fn place(&self) -> u32 {
         let known = self.peers.lock();
         let place = known.listed.list.peers.iter().position(|peer| *peer == self.facts.peer);
-        place.map_or(0, |place| place as u32 + 1)
+        place.filter(|_| !known.listed.is_persisted).map_or(0, |place| place as u32 + 1)
     }
 
     /// How long the proxy should go on serving after it has announced that it stops.
@@ -80,7 +93,6 @@ impl State {
 /// Follows the lists of the link until it ends.
 pub(super) async fn follow(state: Arc<State>, mut lists: watch::Receiver<Listed>) {
     let me = &state.facts.peer;
-    let shows_others = !me.cluster_addr.is_empty() || !me.sentinel_addr.is_empty();
     loop {
         let listed = lists.borrow_and_update().clone();
         state.names.set_fallbacks(&listed.list.server_addresses);
@@ -96,7 +108,7 @@ pub(super) async fn follow(state: Arc<State>, mut lists: watch::Receiver<Listed>
             changed = lists.changed() => if changed.is_err() {
                 return;
             },
-            unreachable = probe(me, &listed.list), if shows_others && !listed.is_current => {
+            unreachable = probe(me, &listed.list), if shows_others(me) && !listed.is_current => {
                 state.peers.lock().unreachable = unreachable;
             }
         }

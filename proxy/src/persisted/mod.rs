@@ -6,6 +6,7 @@
 //! token      identifies this proxy within its product; followed by the inode number of the file
 //! token.mark the same, if `token` has no inode number, which the first release would not read
 //! topology   the last topology; see `file`
+//! proxies    the last list of proxies, if this one has a cluster port or a Sentinel port
 //! members    the metadata group, if no setting names it; see `compat::join`
 //! ```
 //!
@@ -24,8 +25,10 @@ mod tests;
 pub use file::{Damage, PersistedTopology};
 
 use codis_conventions::identity::is_token;
+use codis_proto::link::v1::Peers;
 use codis_service::release::NewerFormat;
 use parking_lot::Mutex;
+use prost::Message;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -37,6 +40,7 @@ const LOCK: &str = "LOCK";
 const TOKEN: &str = "token";
 const TOKEN_MARK: &str = "token.mark";
 const TOPOLOGY: &str = "topology";
+const PROXIES: &str = "proxies";
 
 /// Why the directory or a file in it cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -197,6 +201,24 @@ impl DataDir {
             return Ok(());
         }
         replace(&self.path, TOPOLOGY, |_| Ok(file::encode(persisted)))
+    }
+
+    /// The persisted list of proxies; empty if there is none, or it is damaged.
+    #[must_use]
+    pub fn load_proxies(&self) -> Peers {
+        let bytes = fs::read(self.path.join(PROXIES)).unwrap_or_default();
+        Peers::decode(&bytes[..]).unwrap_or_default()
+    }
+
+    /// Replaces that list.
+    ///
+    /// # Errors
+    /// The system refuses. The old list stays in place.
+    pub fn save_proxies(&self, list: &Peers) -> Result<(), PersistedError> {
+        if self.lent.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        replace(&self.path, PROXIES, |_| Ok(list.encode_to_vec()))
     }
 }
 

@@ -227,6 +227,9 @@ impl Link {
         let persisted = topology.filter(|persisted| !persisted.topology.groups.is_empty());
         let epoch = persisted.as_ref().map_or(0, |persisted| persisted.topology.epoch);
         let cluster = persisted.as_ref().map_or(0, |persisted| persisted.cluster);
+        let shows_proxies = peers::shows_others(&facts.peer);
+        let has_list = shows_proxies && persisted.is_some();
+        let list = if has_list { dir.load_proxies() } else { wire::Peers::default() };
         let (sender, orders) = mpsc::unbounded_channel();
         let (done, outcomes) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
@@ -235,7 +238,7 @@ impl Link {
             stats: watch::Sender::new(None),
             acks: Acks::new(facts.shards, epoch),
             scripts: scripts::Sharing::default(),
-            peers: watch::Sender::default(),
+            peers: watch::Sender::new(Listed { list, is_current: false, is_persisted: true }),
             refused: watch::Sender::new(None),
             removed: watch::Sender::new(false),
             stopping: watch::Sender::new(None),
@@ -251,6 +254,9 @@ impl Link {
         });
         let saving = save::keep(Arc::clone(&dir), config.product_name.clone(), Arc::clone(&shared));
         tokio::spawn(saving);
+        if shows_proxies {
+            tokio::spawn(save::keep_proxies(Arc::clone(&dir), Arc::clone(&shared)));
+        }
         let dialer = open::Dialer::new(link.tls_ca.clone(), password);
         let setter = Setter { dialer: dialer.clone(), status: shared.status.subscribe() };
         let registration = register::registration(config, facts);

@@ -1,11 +1,12 @@
-//! The task that saves the newest topology to disk.
+//! The tasks that save the newest topology and list of proxies to disk.
 
 use super::{Received, Shared};
 use crate::persisted::{DataDir, PersistedError, PersistedTopology};
+use codis_proto::link::v1::Peers;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::spawn_blocking;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 /// How long to wait before a failed write is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -51,4 +52,25 @@ async fn write(dir: Arc<DataDir>, product: String, newest: Received) -> Result<(
     };
     let written = spawn_blocking(move || dir.save(persisted)).await;
     written.map_err(|ended| ended.to_string())?.map_err(|error: PersistedError| error.to_string())
+}
+
+/// Saves each new list of proxies. A proxy that starts without a leader then shows the same nodes as
+/// the others, instead of claiming all slots.
+pub(super) async fn keep_proxies(dir: Arc<DataDir>, shared: Arc<Shared>) {
+    let (mut lists, mut saved) = (shared.peers.subscribe(), Peers::default());
+    lists.mark_changed();
+    while lists.changed().await.is_ok() {
+        let listed = lists.borrow_and_update().clone();
+        let Peers { peers, needs_long_cursors, knows_short_cursors, .. } = listed.list;
+        let list =
+            Peers { number: 1, peers, needs_long_cursors, knows_short_cursors, ..Peers::default() };
+        if !listed.is_current || list == saved {
+            continue;
+        }
+        saved.clone_from(&list);
+        let dir = Arc::clone(&dir);
+        if let Ok(Err(error)) = spawn_blocking(move || dir.save_proxies(&list)).await {
+            warn!("the list of proxies cannot be persisted for a start without a leader: {error}");
+        }
+    }
 }

@@ -156,7 +156,7 @@ impl<'a> Session<'a> {
             Self { shared, datacenter, inbound, out, cluster, newest, acked, outcomes, scripts };
         // Before the topology, with which the shards start.
         if let Some(list) = welcome.peers {
-            shared.peers.send_replace(Listed { list, is_current: true });
+            shared.peers.send_replace(Listed::from_leader(list));
         }
         session.hand_on()?;
         shared.status.send_modify(|status| status.acked_epoch = acked);
@@ -287,7 +287,7 @@ impl<'a> Session<'a> {
                 Ok(())
             }
             MemberBody::Peers(list) => {
-                self.shared.peers.send_replace(Listed { list: list.clone(), is_current: true });
+                self.shared.peers.send_replace(Listed::from_leader(list.clone()));
                 Ok(())
             }
             MemberBody::Verdict(verdict) => {

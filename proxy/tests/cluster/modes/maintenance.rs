@@ -27,13 +27,14 @@ fn a_proxy_that_stops_sends_clients_of_every_mode_to_another_one() {
     let (_bed, mut nodes) = start(2);
     let port = nodes[0].proxy.port();
     let mut moving = notified(port, "node-redis", "internal-ip");
-    let mut blocked = notified(port, "redis-py", "internal-ip");
+    let mut blocked = notified(port, "go-redis", "internal-ip");
     blocked.send("BLPOP jobs 0\r\n");
     eventually("it blocks", || {
         connect(port).run("INFO clients").text().contains("blocked_clients:1")
     });
     let mut unnamed = notified(port, "Lettuce", "none");
-    let mut migrating = notified(nodes[0].cluster, "node-redis", "none");
+    let mut migrating = notified(nodes[0].cluster, "go-redis", "none");
+    let mut harmed = notified(nodes[0].cluster, "node-redis", "none");
     let mut redirected = connect(nodes[0].cluster);
     let watch = |node: &Node| {
         let mut client = connect(node.sentinel);
@@ -56,7 +57,8 @@ fn a_proxy_that_stops_sends_clients_of_every_mode_to_another_one() {
     }
     let [from, to] = [&old, new].map(|node| format!("127.0.0.1:{}", node.cluster));
     let change = Value::Array([&from, &to, "0-8191"].map(Value::bulk).to_vec());
-    assert_eq!(migrating.read().items()[2].items(), [change]);
+    assert_eq!(told(&mut migrating).expect("SMIGRATED").items()[2].items(), [change]);
+    assert_eq!(told(&mut harmed), None);
     let moved = Some(format!("MOVED 12182 {to}"));
     eventually("it redirects", || redirected.run("GET foo").error() == moved);
 }
@@ -66,9 +68,10 @@ fn a_client_is_told_only_while_it_reads_and_only_what_it_can_use() {
     let (bed, mut nodes) = start(2);
     let port = nodes[0].proxy.port();
     let mut pooled =
-        ["redis-py", "go-redis(,go1.22)", "unknown"].map(|it| notified(port, it, "internal-ip"));
+        ["go-redis(,go1.22)", "unknown", ""].map(|it| notified(port, it, "internal-ip"));
     let mut needs_name = notified(port, "node-redis", "internal-fqdn");
-    let mut selecting = notified(port, "redis-py", "internal-ip");
+    let mut selecting = notified(port, "go-redis", "internal-ip");
+    let mut keeps_port = notified(port, "redis-py", "internal-ip");
     let mut subscribed = notified(port, "node-redis", "internal-ip");
     subscribed.run("SUBSCRIBE news");
     let _old = leave(&mut nodes, 0);
@@ -80,7 +83,7 @@ fn a_client_is_told_only_while_it_reads_and_only_what_it_can_use() {
         assert_eq!(told(client), None);
     }
     assert_eq!(selecting.run("SELECT 1"), Value::ok());
-    for client in [&mut needs_name, &mut selecting, &mut subscribed] {
+    for client in [&mut needs_name, &mut keeps_port, &mut selecting, &mut subscribed] {
         assert_eq!(told(client), None);
     }
     assert!(told(&mut notified(port, "node-redis", "external-ip")).is_some());
@@ -93,7 +96,7 @@ fn a_connection_lasts_for_the_announced_time_and_an_idle_one_ends_without_a_mess
     let (_bed, mut nodes) = start_with(2, "");
     let port = nodes[0].proxy.port();
     let mut told = notified(port, "Lettuce", "none");
-    let mut idle = notified(port, "redis-py", "internal-ip");
+    let mut idle = notified(port, "go-redis", "internal-ip");
     let before = Instant::now();
     nodes[0].proxy.process().terminate();
     let seconds = told.read().items()[2].integer();

@@ -1,6 +1,6 @@
 //! What a node does beyond Redis Cluster: for clients with an old view, and on shared servers.
 
-use super::{LONG_DRAIN, Node, connect, join, leave, owner, scan, start};
+use super::{LONG_DRAIN, Node, await_masters, connect, join, leave, masters, owner, scan, start};
 use codis_testbed::{Client, Value, encode, eventually, sized};
 use std::thread;
 
@@ -61,8 +61,8 @@ fn a_client_with_an_old_view_is_told_before_it_gets_a_part_of_the_keys() {
     }
     join(&bed, &mut nodes, LONG_DRAIN);
 
-    assert!(fails_with(&flusher.run("FLUSHDB"), "CLUSTERDOWN a node has joined"));
-    assert!(fails_with(&lister.run("KEYS *"), "CLUSTERDOWN a node has joined"));
+    assert!(fails_with(&flusher.run("FLUSHDB"), "CLUSTERDOWN the nodes have changed"));
+    assert!(fails_with(&lister.run("KEYS *"), "CLUSTERDOWN the nodes have changed"));
     let own = keys.iter().filter(|key| owner(key, 3) == 0).count();
     assert_eq!(lister.run("KEYS *").items().len(), own, "it is told once");
     let redirect = by_tag.run(&format!("SCAN 0 MATCH {lost}*"));
@@ -74,7 +74,7 @@ fn a_client_with_an_old_view_is_told_before_it_gets_a_part_of_the_keys() {
 
     informed.run("CLUSTER SLOTS");
     eventually("it redirects", || fails_with(&busy.run(&format!("GET {lost}")), "MOVED"));
-    keys[..100].iter().for_each(|key| drop(busy.call(&["GET", key])));
+    keys.iter().filter(|key| owner(key, 3) == 0).for_each(|key| drop(busy.call(&["GET", key])));
     for client in [&mut informed, &mut busy] {
         assert_eq!(client.run("DBSIZE").integer(), own as i64, "it knows");
     }
@@ -84,6 +84,112 @@ fn a_client_with_an_old_view_is_told_before_it_gets_a_part_of_the_keys() {
     all.iter_mut().for_each(|client| drop(client.run("PING")));
     let _old = leave(&mut nodes, 0);
     assert_eq!(all.iter_mut().map(|it| scan(it, "").items().len()).sum::<usize>(), keys.len());
+}
+
+#[test]
+fn a_client_that_cannot_follow_a_redirect_to_a_new_node_gets_one_to_its_own() {
+    let (bed, mut nodes) = start(1);
+    let named = |library: &str, port: u16| {
+        let mut client = connect(port);
+        client.call(&["CLIENT", "SETINFO", "LIB-NAME", library]);
+        client
+    };
+    let first = nodes[0].cluster;
+    let [mut php, mut python] = ["", "redis-py"].map(|library| named(library, first));
+    join(&bed, &mut nodes, LONG_DRAIN);
+    let [own, new] = [0, 1].map(|it| format!("MOVED 12182 127.0.0.1:{}", nodes[it].cluster));
+    let first_redirect = |client: &mut Client| {
+        let mut error = None;
+        eventually("it redirects", || {
+            error = client.run("GET foo").error();
+            error.is_some()
+        });
+        error.expect("there is one")
+    };
+    assert_eq!(first_redirect(&mut python), new);
+    assert_eq!(first_redirect(&mut connect(first)), new);
+    assert!(fails_with(&python.run("KEYS {foo}*"), "CLUSTERDOWN"));
+    for client in [&mut php, &mut named("Lettuce(spring)", first)] {
+        assert_eq!(first_redirect(client), own);
+        // On a slow machine, the next hint may be due.
+        eventually("it is served", || client.run("GET foo").is_null());
+    }
+    for _ in 0..2 {
+        eventually("it is served", || php.run("GET foo").is_null());
+        assert!(fails_with(&php.run("DBSIZE"), "CLUSTERDOWN"), "it still lacks a node");
+    }
+}
+
+#[test]
+fn the_oldest_node_stands_in_for_new_ones_to_a_library_that_would_not_learn_from_an_error() {
+    let (bed, mut nodes) = start(2);
+    let mut data = nodes[0].proxy.client();
+    let keys = fill(&mut data, 300);
+    let [mut idle, mut busy] = ["ioredis", "GlidePy"].map(|library| {
+        let mut clients = clients(&nodes);
+        clients
+            .iter_mut()
+            .for_each(|it| drop(it.call(&["CLIENT", "SETINFO", "LIB-NAME", library])));
+        clients
+    });
+    join(&bed, &mut nodes, LONG_DRAIN);
+    let mut sum = |count: &dyn Fn(&mut Client) -> usize| idle.iter_mut().map(count).sum::<usize>();
+    assert_eq!(sum(&|it| it.run("DBSIZE").integer() as usize), 300);
+    assert_eq!(sum(&|it| it.run("KEYS *").items().len()), 300);
+    assert_eq!(sum(&|it| scan(it, "").items().len()), 300);
+
+    let own: Vec<&String> = keys.iter().filter(|key| owner(key, 3) == 0).collect();
+    eventually("a client that uses keys knows the new node", || {
+        own.iter().for_each(|key| drop(busy[0].call(&["GET", key])));
+        busy[0].run("DBSIZE").integer() == own.len() as i64
+    });
+
+    // The client has dropped a node that restarts, and does not know that it is back.
+    let mut restarted = nodes.remove(0);
+    restarted.proxy.process_mut().kill();
+    await_masters(&nodes);
+    restarted.proxy.restart();
+    nodes.push(restarted);
+    await_masters(&nodes);
+    assert_eq!(idle[1].run("FLUSHALL"), Value::ok());
+    assert_eq!(data.run("DBSIZE").integer(), 0);
+}
+
+#[test]
+fn a_proxy_that_starts_without_a_leader_has_its_former_slots() {
+    let (mut bed, mut nodes) = start(3);
+    fill(&mut nodes[0].proxy.client(), 300);
+    let file = nodes[1].proxy.folder().join("data/proxies");
+    eventually("it has persisted the list", || {
+        let bytes = std::fs::read(&file).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).contains(&format!(":{}", nodes[2].cluster))
+    });
+    bed.group.members[0].kill();
+    nodes[1].proxy.process_mut().kill();
+    eventually("it is missed", || masters(nodes[0].cluster).len() == 2);
+    let mut old = connect(nodes[0].cluster);
+    old.run("PING");
+    nodes[1].proxy.restart();
+    await_masters(&nodes);
+    assert_eq!(clients(&nodes).iter_mut().map(|it| it.run("DBSIZE").integer()).sum::<i64>(), 300);
+    assert!(fails_with(&old.run("DBSIZE"), "CLUSTERDOWN"));
+    eventually("it redirects", || fails_with(&old.run("GET foo"), "MOVED"));
+}
+
+#[test]
+fn a_flush_fails_if_its_node_gets_other_slots_meanwhile() {
+    let (bed, mut nodes) = start(2);
+    fill(&mut nodes[0].proxy.client(), 100);
+    let mut server = bed.servers[0][0].client();
+    if server.run("CLIENT PAUSE 60000 WRITE").error().is_some() {
+        return codis_testbed::not_applicable("the server cannot pause writes");
+    }
+    let mut client = connect(nodes[0].cluster);
+    client.send("FLUSHDB\r\n");
+    eventually("it deletes", || server.run("CLIENT LIST").text().contains(" cmd=del "));
+    let _old = leave(&mut nodes, 1);
+    server.run("CLIENT UNPAUSE");
+    assert!(fails_with(&client.read(), "CLUSTERDOWN the nodes have changed during this flush"));
 }
 
 #[test]

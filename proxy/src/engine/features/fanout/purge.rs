@@ -21,6 +21,10 @@ const PAGE_KEYS: &[u8] = b"1000";
 /// How long a step waits before it checks again whether it can run, in microseconds.
 const RETRY_US: u64 = 50_000;
 
+/// The client may have flushed other nodes, or be about to, with other slots.
+const FLUSH_OF_OTHER_SHARE: &str = "CLUSTERDOWN the nodes have changed during this flush, and some \
+                                    keys are left: read CLUSTER SLOTS, and flush all nodes again";
+
 /// Such a flush.
 #[derive(Debug, Default)]
 pub(super) struct Purge {
@@ -91,6 +95,9 @@ impl FanOuts {
 
     /// Asks for the next page, or ends the flush.
     pub(super) fn read_page(&mut self, core: &mut Core, fan: u32, mut purge: Purge) {
+        if core.node_share.slots() != purge.share.slots() {
+            return self.end_fan(core, fan, &encode::error(FLUSH_OF_OTHER_SHARE));
+        }
         let Some(&database) = purge.databases.first() else {
             return self.end_fan(core, fan, b"+OK\r\n");
         };

@@ -151,10 +151,14 @@ impl Modes {
             if self.view.is_leaving {
                 target.flags.insert(Flags::STEERED);
             }
-            if target.entrance.port == Port::Cluster && old.nodes != self.view.nodes {
+            let library = Library::of(target);
+            if target.entrance.port == Port::Cluster
+                && library.takes_smigrated
+                && old.nodes != self.view.nodes
+            {
                 wish.migrated.clone_from(&migrated);
             }
-            if Library::of(target).reads_when_idle || target.stall == Stall::Blocked {
+            if library.reads_when_idle || target.stall == Stall::Blocked {
                 reading.push(*session);
             }
         }
@@ -196,9 +200,6 @@ impl Modes {
         }
         if let Some(migrated) = wish.migrated.take() {
             wish.spared_until_us = core.now_us + GRACE_US;
-            if Library::of(target).follows_slots {
-                self.outdated.forget(session);
-            }
             core.push_to_session(session, &migrated);
             return true;
         }
@@ -235,15 +236,16 @@ fn seconds_left(core: &Core, drain_us: u64) -> u32 {
 fn refuge<'a>(view: &'a View, target: &Session, wanted: Wanted) -> Option<&'a Endpoint> {
     // The client of a load balancer may not be able to reach any proxy directly.
     let client = target.peer.filter(|_| !target.entrance.is_balanced)?.ip();
+    let (library, kind) = (Library::of(target), usize::from(target.entrance.is_encrypted));
     let fits = |endpoint: &&Endpoint| {
-        (!endpoint.is_ipv6() || Library::of(target).takes_ipv6)
+        (library.takes_ipv6 || !endpoint.is_ipv6())
+            && (library.takes_port || Some(endpoint.port) == view.ports[kind])
             && match wanted {
-                Wanted::Only(kind) => kind.fits(endpoint, client),
+                Wanted::Only(only) => only.fits(endpoint, client),
                 Wanted::Any | Wanted::Nothing => true,
             }
     };
-    let refuges = &view.refuges[usize::from(target.entrance.is_encrypted)];
-    let refuges: Vec<&Endpoint> = refuges.iter().filter(fits).collect();
+    let refuges: Vec<&Endpoint> = view.refuges[kind].iter().filter(fits).collect();
     // The connections of one pool must get the same address.
     let host = match client {
         IpAddr::V4(ip) => crc32fast::hash(&ip.octets()),
@@ -253,7 +255,7 @@ fn refuge<'a>(view: &'a View, target: &Session, wanted: Wanted) -> Option<&'a En
 }
 
 /// The SMIGRATED message, if any slots have another node. It has all changes, because a client
-/// takes the message from one node only. node-redis cannot read one with an IPv6 address.
+/// takes the message from one node only. Libraries disagree on how IPv6 is written in it.
 fn migrated(old: &View, new: &View) -> Option<Rc<[u8]>> {
     if old.nodes.iter().chain(&new.nodes).any(Endpoint::is_ipv6) {
         return None;

@@ -6,8 +6,8 @@
 //! - [`cluster`] answers CLUSTER.
 //! - [`node`] decides what a node answers where clients ask every master, and [`scripts`] does the
 //!   same for scripts without keys.
-//! - [`redirect`] sends MOVED for keys of other nodes, and [`outdated`] tells clients that may
-//!   have an old view before they ask about many keys.
+//! - [`redirect`] sends MOVED for keys of other nodes, or [`hints`] where that would do harm.
+//!   [`outdated`] tells clients that may have an old view before they ask about many keys.
 //! - [`sentinel`] is the Sentinel port.
 //! - [`maintenance`] has CLIENT MAINT_NOTIFICATIONS and its push messages. [`libraries`] says what
 //!   each client library can take, and [`endpoints`] which address a client may get.
@@ -17,6 +17,7 @@
 
 pub(crate) mod cluster;
 mod endpoints;
+mod hints;
 mod libraries;
 mod maintenance;
 pub(crate) mod node;
@@ -51,7 +52,7 @@ impl Modes {
         let old = std::mem::replace(&mut self.view, Arc::clone(view));
         core.node_share = view.share;
         let change = (old.nodes != view.nodes || old.share != view.share).then(|| {
-            self.redirects.on_change(core);
+            self.redirects.on_change(core, view);
             self.outdated.on_change(core, &old, view)
         });
         self.publish_changes(core, &old);

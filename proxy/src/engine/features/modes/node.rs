@@ -5,16 +5,19 @@
 //! them arrives once per node, and must not fail because it has run before.
 
 use super::Modes;
+use super::libraries::Library;
 use super::redirect::moved;
 use crate::cluster_slots::{Share, key_slot, pattern_slot};
 use crate::command::{FanOut, ids, is_option};
 use crate::engine::core::{Call, Core, Flags};
 use crate::engine::features::fanout::SCAN_OF_OTHER_SHARE;
+use crate::ids::SessionId;
 use crate::resp::{Protocol, Request, encode, write};
 
-/// Libraries read the slots again after this class of errors, and some repeat the request.
-const NODE_HAS_JOINED: &str = "CLUSTERDOWN a node has joined, so the nodes that this client knows \
-                               may lack some slots: read CLUSTER SLOTS, and ask again";
+/// redis-py reads the slots again after this class of errors, and repeats the request. Other
+/// libraries pass it to the application.
+const OLD_VIEW: &str = "CLUSTERDOWN the nodes have changed, so this client may miss some slots: \
+                        read CLUSTER SLOTS, and ask again";
 
 /// How a node runs a command that concerns every server.
 pub(crate) enum Part {
@@ -45,7 +48,7 @@ impl Modes {
                 Part::Run(what, Share::ALL)
             }
             _ if self.view.needs_long_cursors => self.part_beside_older_nodes(core, call, what),
-            ids::SCAN if !is_first_page(request) => self.part_of_later_page(call),
+            ids::SCAN if !is_first_page(request) => self.part_of_later_page(core, call),
             ids::SCAN
             | ids::KEYS
             | ids::DBSIZE
@@ -76,14 +79,22 @@ impl Modes {
     }
 
     fn own_part(&mut self, core: &Core, call: Call<'_>, what: FanOut) -> Part {
-        let (Call { session, id, .. }, share) = (call, self.view.share);
+        let Call { session, id, .. } = call;
+        let (library, share) =
+            (Library::of(&core.sessions[session]), self.share_for(core, session));
         let named = slots_named(call);
         // Some clients send such a request only to the node that has the slot.
         if let Some(slot) = self.outdated.take_lost_slot(session, &named, share) {
-            return Part::Refuse(moved(&self.view, slot));
+            let follows = library.follows_patterns && self.may_follow(core, session, slot);
+            return Part::Refuse(if follows { moved(&self.view, slot) } else { OLD_VIEW.into() });
         }
-        if named.is_empty() && self.outdated.take_new_node(session) {
-            return Part::Refuse(NODE_HAS_JOINED.to_owned());
+        // Without a leader, the client may read the slots from a node that still has the old ones.
+        let is_final = self.view.is_current || !self.redirects.is_settling(core);
+        if named.is_empty()
+            && !library.needs_cover
+            && self.outdated.tell((session, library), &self.view, is_final)
+        {
+            return Part::Refuse(OLD_VIEW.to_owned());
         }
         if matches!(id, ids::PUBSUB_CHANNELS | ids::PUBSUB_NUMPAT | ids::PUBSUB_NUMSUB) {
             return Part::Count;
@@ -99,8 +110,16 @@ impl Modes {
         }
     }
 
-    fn part_of_later_page(&self, call: Call<'_>) -> Part {
-        match self.view.share {
+    /// The slots that this node answers for to a session.
+    fn share_for(&self, core: &Core, session: SessionId) -> Share {
+        let library = Library::of(&core.sessions[session]);
+        let tail =
+            self.outdated.uncovered(session, library, &self.view).filter(|_| library.needs_cover);
+        tail.map_or(self.view.share, |tail| self.view.share.covering(tail))
+    }
+
+    fn part_of_later_page(&self, core: &Core, call: Call<'_>) -> Part {
+        match self.share_for(core, call.session) {
             // The node had the pattern's slot when the scan began, and any node can end it.
             _ if !slots_named(call).is_empty() => Part::Run(FanOut::Scan, Share::ALL),
             Share::NONE => Part::Refuse(SCAN_OF_OTHER_SHARE.to_owned()),

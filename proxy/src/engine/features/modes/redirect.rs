@@ -7,6 +7,8 @@
 //! one. Transactions are served.
 
 use super::Modes;
+use super::hints::Hints;
+use super::libraries::{Follows, Library};
 use crate::cluster_slots::key_slot;
 use crate::command::{self, Route};
 use crate::engine::core::{Call, Core, Flags, Flow};
@@ -18,18 +20,33 @@ use std::collections::{BTreeMap, BTreeSet};
 /// have the new list yet would send the client back.
 const SETTLE_US: u64 = 250_000;
 
+/// The same without a leader, when each node finds out by its own probes.
+const SETTLE_WITHOUT_LEADER_US: u64 = 3_000_000;
+
 /// The redirects of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Redirects {
     /// None is sent before this time.
     from_us: u64,
-    /// The slots for which each session has got one.
-    sent: BTreeMap<SessionId, BTreeSet<u16>>,
+    /// Those that each session has got since the last change.
+    sent: BTreeMap<SessionId, Sent>,
+}
+
+#[derive(Debug, Default)]
+struct Sent {
+    slots: BTreeSet<u16>,
+    hints: Hints,
 }
 
 impl Redirects {
-    pub(super) fn on_change(&mut self, core: &Core) {
-        *self = Self { from_us: core.now_us + SETTLE_US, sent: BTreeMap::new() };
+    pub(super) fn on_change(&mut self, core: &Core, view: &View) {
+        let settle_us = if view.is_current { SETTLE_US } else { SETTLE_WITHOUT_LEADER_US };
+        *self = Self { from_us: core.now_us + settle_us, sent: BTreeMap::new() };
+    }
+
+    /// Whether other nodes may still have the former view.
+    pub(super) fn is_settling(&self, core: &Core) -> bool {
+        core.now_us < self.from_us
     }
 
     pub(super) fn end_session(&mut self, session: SessionId) {
@@ -76,22 +93,41 @@ impl Modes {
             || target
                 .flags
                 .intersects(Flags::MULTI | Flags::REPLAYING | Flags::REPLY_OFF | Flags::REPLY_SKIP);
-        if is_bound || core.now_us < self.redirects.from_us {
+        if is_bound || self.redirects.is_settling(core) {
             return None;
         }
-        let slot = slot_of(call)?;
+        let (slot, target) = (slot_of(call)?, &core.sessions[session]);
         if is_alone {
-            self.outdated.on_routed(session, slot);
+            self.outdated.on_routed(session, slot, Library::of(target));
         }
         if self.view.share.has(slot) {
             return None;
         }
-        let is_due = is_alone && core.now_us >= self.spared_until_us(session)
-            || self.redirects.sent.get(&session).is_some_and(|slots| slots.contains(&slot));
-        if !is_due {
+        let is_alone = is_alone && core.now_us >= self.spared_until_us(session);
+        let may_follow = self.may_follow(core, session, slot);
+        let sent = self.redirects.sent.entry(session).or_default();
+        let text = if may_follow && (is_alone || sent.slots.contains(&slot)) {
+            sent.slots.insert(slot);
+            moved(&self.view, slot)
+        } else if !may_follow && sent.hints.is_due(core.now_us, (slot, request), is_alone) {
+            format!("MOVED {slot} {}", self.view.node.as_ref()?)
+        } else {
+            if !may_follow {
+                self.outdated.on_misrouted(session);
+            }
             return None;
+        };
+        Some(core.reject(session, id, &text))
+    }
+
+    /// Whether a session's client can be sent to the node of a slot.
+    pub(super) fn may_follow(&self, core: &Core, session: SessionId, slot: u16) -> bool {
+        match Library::of(&core.sessions[session]).follows {
+            Follows::Any => true,
+            Follows::Older => self.outdated.first_view(session).is_none_or(|first| {
+                self.view.owner(slot).is_some_and(|owner| first.nodes.contains(owner))
+            }),
+            Follows::None => false,
         }
-        self.redirects.sent.entry(session).or_default().insert(slot);
-        Some(core.reject(session, id, &moved(&self.view, slot)))
     }
 }

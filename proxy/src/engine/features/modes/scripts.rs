@@ -28,7 +28,7 @@ pub(crate) fn limited(core: &Core, call: Call<'_>) -> Option<(CommandId, Vec<u8>
     }
     let script = if id == by_text { request.arg(1) } else { core.scripts.named(request.arg(1))? };
     // Any string may be the name of a command. A needless prelude changes nothing.
-    let strings = script.split(|byte| matches!(byte, b'\'' | b'"'));
+    let strings = script.split(|byte| b"'\"[]".contains(byte));
     let mut words = strings.chain((3..request.len()).map(|at| request.arg(at)));
     if !words.any(|word| OF_ALL_KEYS.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes())))
     {

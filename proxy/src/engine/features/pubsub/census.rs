@@ -33,8 +33,11 @@ impl PubSub {
             let name = &topic.name[..];
             let slot = match topic.form {
                 Form::Channel if is_of_keyspace(name) => key_in(name).map(key_slot),
-                // Whoever subscribes to `*` hardly means them.
-                Form::Pattern if name.starts_with(b"__") && may_match_keyspace(name) => {
+                // `*` means them only if the servers send any.
+                Form::Pattern
+                    if may_match_keyspace(name)
+                        && (name.starts_with(b"__") || self.has_seen_notification) =>
+                {
                     key_in(name).and_then(pattern_slot)
                 }
                 _ => continue,

@@ -100,6 +100,7 @@ impl PubSub {
         }
         self.counters.received += 1;
         if message.subject().is_some() {
+            self.has_seen_notification = true;
             let master = Arc::clone(&core.backends[backend].address);
             self.on_notification(core, (Some(backend), &master), message, bytes);
         } else if !self.hold_back(core, backend, message, bytes) {

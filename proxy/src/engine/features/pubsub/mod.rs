@@ -92,6 +92,7 @@ pub(crate) struct PubSub {
     retries: Retries,
     /// The subscriber connections that have been ready at least once.
     known: BTreeSet<BackendId>,
+    has_seen_notification: bool,
     counters: PubsubStats,
 }
 
