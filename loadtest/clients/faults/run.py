@@ -26,6 +26,8 @@ MODES = {
 # These do not hear of a drain, and leave when their connection closes: the clients of the load
 # balancer, and those that do not subscribe to a Sentinel.
 NOT_NOTIFIED = {f"{name}/standalone" for name in MODES} | {"redis-py/sentinel", "phpredis/sentinel"}
+# It keeps a connection that is in use when +switch-master comes.
+NOT_NOTIFIED.add("go-redis/sentinel")
 # It crashes on a redirect to a node that it does not know, so it gets none.
 KEEPS_ITS_NODES = "phpredis/cluster"
 

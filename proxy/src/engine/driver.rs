@@ -1,7 +1,7 @@
 //! The calls of the driver that need nothing but the core or one feature. The others are with their
 //! subject: in [`flow`](super::flow), [`events`](super::events) and [`inspect`](super::inspect).
 
-use crate::clients::{CutReason, Entrance, Port, SlowEntry};
+use crate::clients::{Entrance, Port, SlowEntry};
 use crate::engine::commands::{acl, local};
 use crate::engine::core::Flags;
 use crate::engine::{Effect, Engine, Segment};
@@ -47,13 +47,7 @@ impl Engine {
         self.core.needs_long_cursors = view.needs_long_cursors;
         self.core.tags.list(&view.replicas);
         if let Some(change) = self.modes.on_view(&mut self.core, view) {
-            // Nothing but a closed connection makes a library reconsider its subscriptions.
-            for (session, slot) in self.pubsub.keyspace_subscribers() {
-                if self.core.is_open(session) && change.deprives(&self.core.sessions[session], slot)
-                {
-                    self.core.cut(session, CutReason::NodesChanged);
-                }
-            }
+            self.pubsub.disconnect_deprived(&mut self.core, |it, slot| change.deprives(it, slot));
         }
         self.handle_events();
     }

@@ -206,7 +206,11 @@ local function __codis_without_reserved(call, ...)
     local kept = {}
     for _, key in ipairs({ __codis_kept }) do
       local dump = redis.pcall('dump', key)
-      if type(dump) == 'string' then kept[#kept + 1] = { key, redis.call('pttl', key), dump } end
+      if type(dump) == 'string' then
+        kept[#kept + 1] = { key, redis.call('pttl', key), dump }
+      elseif dump and redis.pcall('exists', key) == 1 then
+        error('FLUSHDB needs DUMP, to keep the reserved keys of Codis: ' .. dump.err, 2)
+      end
     end
     local reply = call(...)
     for _, it in ipairs(reply.ok and kept or {}) do

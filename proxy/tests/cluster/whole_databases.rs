@@ -74,6 +74,12 @@ fn keys_are_listed_in_transactions_and_scripts_as_on_one_redis() {
     );
     let [found, expected] = [&mut client, &mut single].map(|it| it.call(&["EVAL", &script, "0"]));
     assert_eq!((found, are_fenced()), (expected, [1, 1]));
+    if masters.iter().all(|it| it.client().run("ACL SETUSER default -dump") == Value::ok()) {
+        let error = client.call(&["EVAL", "return redis.call('flushdb')", "0"]).error();
+        assert!(error.as_ref().is_some_and(|it| it.contains("FLUSHDB needs DUMP")), "{error:?}");
+        assert_eq!(are_fenced(), [1, 1]);
+        masters.iter().for_each(|it| drop(it.client().run("ACL SETUSER default +dump")));
+    }
     client.pipeline(&["MULTI", "DBSIZE"]);
     bed.admin.run("placement remove --db 0");
     let error = client.run("EXEC").error().unwrap_or_default();

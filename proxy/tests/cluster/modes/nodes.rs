@@ -123,8 +123,7 @@ fn a_client_that_cannot_follow_a_redirect_to_a_new_node_gets_one_to_its_own() {
 #[test]
 fn the_oldest_node_stands_in_for_new_ones_to_a_library_that_would_not_learn_from_an_error() {
     let (bed, mut nodes) = start(2);
-    let mut data = nodes[0].proxy.client();
-    let keys = fill(&mut data, 300);
+    let keys = fill(&mut nodes[0].proxy.client(), 300);
     let [mut idle, mut busy] = ["ioredis", "GlidePy"].map(|library| {
         let mut clients = clients(&nodes);
         clients
@@ -152,7 +151,7 @@ fn the_oldest_node_stands_in_for_new_ones_to_a_library_that_would_not_learn_from
     nodes.push(restarted);
     await_masters(&nodes);
     assert_eq!(idle[1].run("FLUSHALL"), Value::ok());
-    assert_eq!(data.run("DBSIZE").integer(), 0);
+    assert_eq!(nodes[0].proxy.client().run("DBSIZE").integer(), 0);
 }
 
 #[test]
@@ -210,8 +209,13 @@ fn a_subscriber_that_would_miss_keyspace_notifications_is_disconnected() {
         listen(first, &format!("SUBSCRIBE {lost}")),
         listen(nodes[0].proxy.port(), events),
     ];
+    let mut everything = listen(first, "PSUBSCRIBE *");
     join(&bed, &mut nodes, LONG_DRAIN);
     assert!(deprived.into_iter().all(|mut client| client.is_closed()));
+    assert_eq!(everything.run("PING").items()[0].text(), "pong", "it has missed nothing yet");
+    let set = format!("SET {lost} 1");
+    nodes[0].proxy.client().pipeline(&["CONFIG SET notify-keyspace-events E$", &set]);
+    assert!(everything.is_closed());
     others.push(listen(nodes[2].cluster, events));
     let _old = leave(&mut nodes, 1);
     for client in &mut others {

@@ -2,8 +2,10 @@
 
 use super::notification::{is_of_keyspace, key_in, may_match_keyspace};
 use super::{Form, PubSub};
+use crate::clients::CutReason;
 use crate::cluster_slots::{key_slot, pattern_slot};
 use crate::command::glob_matches_exactly;
+use crate::engine::core::{Core, Session};
 use crate::ids::SessionId;
 use crate::messages::Census;
 
@@ -25,25 +27,38 @@ impl PubSub {
         used.map(|topic| (topic.name.to_vec(), topic.subscribers.len() as u64)).collect()
     }
 
-    /// The sessions that have asked for keyspace notifications, each with the slot of Redis Cluster
+    /// Disconnects the subscribers that would miss keyspace notifications after a change of the
+    /// nodes. Nothing else makes a library reconsider its subscriptions. `is_deprived` gets the slot
     /// that a subscription is limited to.
-    pub(crate) fn keyspace_subscribers(&self) -> Vec<(SessionId, Option<u16>)> {
-        let mut found = Vec::new();
+    pub(crate) fn disconnect_deprived(
+        &mut self,
+        core: &mut Core,
+        is_deprived: impl Fn(&Session, Option<u16>) -> bool,
+    ) {
         for (_, topic) in &self.topics {
             let name = &topic.name[..];
             let slot = match topic.form {
                 Form::Channel if is_of_keyspace(name) => key_in(name).map(key_slot),
-                // `*` means them only if the servers send any.
-                Form::Pattern
-                    if may_match_keyspace(name)
-                        && (name.starts_with(b"__") || self.has_seen_notification) =>
-                {
-                    key_in(name).and_then(pattern_slot)
-                }
+                Form::Pattern if may_match_keyspace(name) => key_in(name).and_then(pattern_slot),
                 _ => continue,
             };
-            found.extend(topic.subscribers.iter().map(|session| (*session, slot)));
+            for &session in &topic.subscribers {
+                if !core.is_open(session) || !is_deprived(&core.sessions[session], slot) {
+                    continue;
+                }
+                match (name.starts_with(b"__"), self.sessions.get_mut(&session)) {
+                    // A pattern such as `*` may never get a notification.
+                    (false, Some(subscriptions)) => subscriptions.is_deprived = true,
+                    _ => core.cut(session, CutReason::NodesChanged),
+                }
+            }
         }
-        found
+    }
+
+    /// A notification is not for this subscriber, because another node owns its key.
+    pub(super) fn on_withheld(&self, core: &mut Core, session: SessionId) {
+        if core.is_open(session) && self.subscriptions(session).is_some_and(|it| it.is_deprived) {
+            core.cut(session, CutReason::NodesChanged);
+        }
     }
 }

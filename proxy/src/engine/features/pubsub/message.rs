@@ -100,7 +100,6 @@ impl PubSub {
         }
         self.counters.received += 1;
         if message.subject().is_some() {
-            self.has_seen_notification = true;
             let master = Arc::clone(&core.backends[backend].address);
             self.on_notification(core, (Some(backend), &master), message, bytes);
         } else if !self.hold_back(core, backend, message, bytes) {
@@ -123,6 +122,7 @@ impl PubSub {
         let mut forms = Forms { resp2: None, resp3: None };
         for session in &subscribers {
             if !is_meant(core, *session) {
+                self.on_withheld(core, *session);
                 continue;
             }
             self.counters.delivered += 1;

@@ -92,7 +92,6 @@ pub(crate) struct PubSub {
     retries: Retries,
     /// The subscriber connections that have been ready at least once.
     known: BTreeSet<BackendId>,
-    has_seen_notification: bool,
     counters: PubsubStats,
 }
 

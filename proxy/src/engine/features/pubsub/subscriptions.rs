@@ -15,6 +15,8 @@ pub(crate) struct Subscriptions {
     pub(super) pending: VecDeque<Pending>,
     /// The size in bytes of all messages that wait for confirmations.
     held_bytes: usize,
+    /// It would miss keyspace notifications if its patterns matched any; see [`super::census`].
+    pub(super) is_deprived: bool,
 }
 
 /// A confirmation that a session is waiting for.
