@@ -54,8 +54,8 @@ async fn write(dir: Arc<DataDir>, product: String, newest: Received) -> Result<(
     written.map_err(|ended| ended.to_string())?.map_err(|error: PersistedError| error.to_string())
 }
 
-/// Saves each new list of proxies. A proxy that starts without a leader then shows the same nodes as
-/// the others, instead of claiming all slots.
+/// Saves each new list of proxies. A proxy that starts without a leader then shows the same nodes
+/// as the others, instead of claiming all slots.
 pub(super) async fn keep_proxies(dir: Arc<DataDir>, shared: Arc<Shared>) {
     let (mut lists, mut saved) = (shared.peers.subscribe(), Peers::default());
     lists.mark_changed();

@@ -19,8 +19,8 @@ const DRAWS: usize = 16;
 /// How many keys are scanned as a last resort, if none of the drawn ones was a client's.
 const SCANNED: &[u8] = b"1000";
 
-/// Up to how many keys on all masters a node counts its own. No server knows the nodes' slots, so it
-/// has to read them all.
+/// Up to how many keys on all masters a node counts its own. No server knows the nodes' slots, so
+/// it has to read them all.
 const COUNTED_MAX: i64 = 10_000;
 
 /// How many keys of clients each group has in a database.

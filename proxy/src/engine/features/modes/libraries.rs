@@ -10,7 +10,8 @@ pub(super) struct Library {
     /// request, when the proxy may be gone. redis-py then takes the closed connection for an open
     /// one, because something has arrived.
     pub(super) reads_when_idle: bool,
-    /// It understands `[address]:port` in MOVING. The others split at a colon, or keep the brackets.
+    /// It understands `[address]:port` in MOVING. The others split at a colon, or keep the
+    /// brackets.
     pub(super) takes_ipv6: bool,
     /// SMIGRATED does it no harm. node-redis gives up a blocked command then, and takes its reply
     /// for that of the next one.

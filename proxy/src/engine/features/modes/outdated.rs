@@ -3,9 +3,10 @@
 //! Such a client gets a redirect when it uses a key. But if it asks all nodes that it knows for
 //! their keys, each answer is right and their sum is wrong. Redis Cluster does not notice that. Its
 //! nodes change rarely, whereas proxies change with every deployment. So a session that was open
-//! during a change is in doubt until its client shows that it knows. The oldest node that the client
-//! knows then fails one such request. For libraries that would not learn from that, it answers for
-//! the new nodes too, because a key that comes twice does less harm than one that is missing.
+//! during a change is in doubt until its client shows that it knows. The oldest node that the
+//! client knows then fails one such request. For libraries that would not learn from that, it
+//! answers for the new nodes too, because a key that comes twice does less harm than one that is
+//! missing.
 
 use super::libraries::{Follows, Library};
 use crate::clients::Port;

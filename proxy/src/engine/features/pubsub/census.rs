@@ -28,8 +28,8 @@ impl PubSub {
     }
 
     /// Disconnects the subscribers that would miss keyspace notifications after a change of the
-    /// nodes. Nothing else makes a library reconsider its subscriptions. `is_deprived` gets the slot
-    /// that a subscription is limited to.
+    /// nodes. Nothing else makes a library reconsider its subscriptions. `is_deprived` gets the
+    /// slot that a subscription is limited to.
     pub(crate) fn disconnect_deprived(
         &mut self,
         core: &mut Core,
