@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tracing::info;
 
 /// The pause before each round of probes, and how long a proxy may take to accept one.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
@@ -67,6 +68,10 @@ impl State {
         // proxies share a certificate, which this one suggests by naming the other.
         view.refuges[1].retain(|refuge| tls::is_certified(&self.config(), &refuge.host));
         let view = Arc::new(view);
+        if known.view.as_ref().is_some_and(|old| old.nodes != view.nodes) {
+            let (nodes, slots) = (view.nodes.len(), view.share.slots());
+            info!(nodes, ?slots, "the nodes of the cluster port have changed");
+        }
         if known.view.as_ref() != Some(&view) {
             self.shards.tell_all(|| ShardMessage::View(Arc::clone(&view)));
             known.view = Some(view);

@@ -1,7 +1,8 @@
 //! What a node does beyond Redis Cluster: for clients with an old view, and on shared servers.
 
 use super::{LONG_DRAIN, Node, await_masters, connect, join, leave, masters, owner, scan, start};
-use codis_testbed::{Client, Value, encode, eventually, sized};
+use codis_testbed::{Client, Value, converges, encode, eventually, sized};
+use std::collections::BTreeSet;
 use std::thread;
 
 fn clients(nodes: &[Node]) -> Vec<Client> {
@@ -228,12 +229,17 @@ fn a_flush_removes_the_keys_of_its_node_and_no_others_while_slots_move() {
     let (bed, nodes) = start(2);
     let mut data = nodes[0].proxy.client();
     for round in 0..sized(1, 6) {
-        // That is too many to count, so DBSIZE is an estimate.
         let keys = fill(&mut data, sized(10_500, 200_000));
-        let sizes: Vec<i64> =
-            clients(&nodes).iter_mut().map(|it| it.run("DBSIZE").integer()).collect();
-        assert_eq!(sizes, [keys.len() as i64 / 2; 2]);
-        let mut flushed = connect(nodes[round % 2].cluster);
+        // That is too many to count. The total is exact once the old copies of a move are gone.
+        converges("each node has half of the keys", || {
+            let is_half = |it: &mut Client| it.run("DBSIZE").integer() == keys.len() as i64 / 2;
+            clients(&nodes).iter_mut().all(is_half)
+        });
+        // A proxy that a busy machine has starved for seconds returns at the end of the list.
+        let port = nodes[round % 2].cluster;
+        let place = masters(port).iter().position(|it| *it == port).expect("it is listed");
+        println!("round {round}: the node is at place {place}");
+        let mut flushed = connect(port);
         let line =
             format!("slots migrate --beg 0 --end 300 --gid {} --confirm --wait", 2 - round % 2);
         thread::scope(|scope| {
@@ -241,8 +247,11 @@ fn a_flush_removes_the_keys_of_its_node_and_no_others_while_slots_move() {
             thread::sleep(std::time::Duration::from_millis(100 * round as u64));
             assert_eq!(flushed.run(["FLUSHALL", "FLUSHDB ASYNC"][round % 2]), Value::ok());
         });
-        let left = keys.iter().filter(|key| owner(key, 2) != round % 2).map(Value::bulk);
-        assert!(data.run("KEYS *").sorted() == Value::Array(left.collect()).sorted());
+        let left: BTreeSet<String> = data.run("KEYS *").items().iter().map(Value::text).collect();
+        let (own, others): (Vec<_>, Vec<_>) = keys.iter().partition(|key| owner(key, 2) == place);
+        let kept =
+            [&own, &others].map(|keys| keys.iter().filter(|key| left.contains(**key)).count());
+        assert_eq!(kept, [0, others.len()], "in round {round}, of {} keys", own.len());
     }
     assert_eq!(bed.servers[0][0].client().run("EXISTS __codis_tick__").integer(), 1);
 }
