@@ -1,7 +1,7 @@
 //! Sends each request to the place that answers it.
 
 use crate::clients::CutReason;
-use crate::command::{self, CommandId, Local, LookupError, Route, ids};
+use crate::command::{self, Local, LookupError, Route, ids};
 use crate::engine::Engine;
 use crate::engine::commands::local;
 use crate::engine::core::routing::walk::is_walk;
@@ -25,22 +25,12 @@ impl Engine {
         };
         let target = &mut self.core.sessions[session];
         target.last_command = id;
-        if !target.flags.are_ordinary() {
-            return self.dispatch_special(Call { session, id, request });
+        let (command, row, database) = (id.command(), target.row, target.database);
+        if !target.flags.are_ordinary()
+            && let Some(flow) = self.dispatch_unless_plain(Call { session, id, request })
+        {
+            return flow;
         }
-        self.dispatch_ordinary(session, id, request)
-    }
-
-    /// Routes a request that needs no checks.
-    #[inline(always)]
-    pub(super) fn dispatch_ordinary(
-        &mut self,
-        session: SessionId,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Flow {
-        let (command, target) = (id.command(), &self.core.sessions[session]);
-        let (row, database) = (target.row, target.database);
         #[cfg(feature = "fault-injection")]
         if let Some(flow) = self.core.inject_fault(session, id, request) {
             return flow;
