@@ -55,7 +55,7 @@ fn keys_are_listed_in_transactions_and_scripts_as_on_one_redis() {
     let bed = Bed::start(1);
     bed.admin.run("placement add --db 0 --whole");
     let (mut client, mut single) = (bed.proxies[0].client(), bed.servers[0][1].client());
-    // The proxy may still be at the barrier of the new rule. A request with a key waits for its end.
+    // The proxy may still be at the barrier of the rule. A request with a key waits for its end.
     client.run("EXISTS a");
     let look = ["DBSIZE", "keys *", "RANDOMKEY"];
     let queue = [&["MULTI"][..], &look, &["SET a 1"], &look, &["FLUSHDB"], &look, &["EXEC"]];
