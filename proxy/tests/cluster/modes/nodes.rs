@@ -257,6 +257,23 @@ fn a_flush_removes_the_keys_of_its_node_and_no_others_while_slots_move() {
 }
 
 #[test]
+fn a_leader_that_was_paused_keeps_the_nodes_and_their_order() {
+    let (bed, nodes) = start(3);
+    let changes = || {
+        let of = |node: &Node| node.proxy.process().printed().matches("cluster port have").count();
+        Vec::from_iter(nodes.iter().map(of))
+    };
+    let (before, leader) = (changes(), bed.group.members[0].process());
+    leader.freeze();
+    thread::sleep(std::time::Duration::from_secs(5));
+    leader.thaw();
+    // By then the leader has made a list again.
+    thread::sleep(std::time::Duration::from_secs(5));
+    await_masters(&nodes);
+    assert_eq!(changes(), before);
+}
+
+#[test]
 fn a_change_of_functions_may_come_to_all_nodes_at_once_and_many_times() {
     let (_bed, nodes) = start(3);
     let mut clients = clients(&nodes);

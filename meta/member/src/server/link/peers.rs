@@ -36,6 +36,9 @@ const ARRIVAL_PERIOD: Duration = Duration::from_millis(50);
 /// How often the list is compared with the replicas in the state.
 const REPLICAS_PERIOD: Duration = Duration::from_secs(1);
 
+/// If an update comes this long after the previous one, the member itself was not running.
+const STALL_MIN: Duration = Duration::from_secs(2);
+
 /// The shortest time between two lists.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -206,12 +209,18 @@ impl Links {
             }
         })
         .await;
+        let mut updated = Instant::now();
         loop {
             if let Ok(replicas) = self.node.read_stale(|it| replica_processes(it.data())).await {
                 *self.roster.replicas.lock() = replicas;
             }
             *self.roster.addresses.lock() = self.servers.names().to_fallbacks();
-            let due = self.roster.update(Instant::now()).min(Instant::now() + REPLICAS_PERIOD);
+            // The proxies only seem silent, and need time to connect again.
+            if updated.elapsed() >= STALL_MIN {
+                sleep(ARRIVAL_MAX).await;
+            }
+            updated = Instant::now();
+            let due = self.roster.update(updated).min(updated + REPLICAS_PERIOD);
             sleep(PAUSE).await;
             // The list is updated in both cases.
             let _ = timeout_at(due, self.roster.changed.notified()).await;
