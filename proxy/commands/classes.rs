@@ -74,8 +74,8 @@ pub(crate) const FAN_OUT: &[(&str, &str, &str)] = &[
     (
         "scan",
         "Scan",
-        "one cursor for all groups, of 14 digits at most; a key may be returned twice if its slot \
-         moves during the scan, or if the product has billions of keys",
+        "one cursor for all groups, below 2^53; a key may be returned twice if its slot moves \
+         during the scan, or if the product has billions of keys",
     ),
     ("keys", "Keys", ""),
     ("dbsize", "DbSize", "the sum of all groups; a key that is being moved may be counted twice"),

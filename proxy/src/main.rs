@@ -11,7 +11,7 @@ use codis_proxy::engine::Settings;
 use codis_proxy::listening::{Listener, Listening};
 use codis_proxy::messages::{ControlMessage, ShardMessage};
 use codis_proxy::net::{self, Driver};
-use codis_proxy::peers::{self, Standing, View};
+use codis_proxy::peers::{self, OwnState, View};
 use codis_proxy::shard::{self, Acceptor, ShardConfig, ShardSender};
 use codis_proxy::successor::{Handover, Inheritance};
 use codis_proxy::tls::Tls;
@@ -145,7 +145,7 @@ fn serve(
 
     let (control, inbox) = unbounded_channel();
     let listed = link.as_ref().map(control::Link::peers).unwrap_or_default();
-    let view = Arc::new(View::new(&facts.peer, &listed, Standing::default()));
+    let view = Arc::new(View::new(&facts.peer, &listed, OwnState::default()));
     let parts = Parts { config: &config, topology: &topology, view, driver, tls, places, control };
     let shards =
         start_shards(&parts, listening.clients, &bearer(&facts.token.get(), facts.process))?;

@@ -58,7 +58,7 @@ impl fmt::Display for Endpoint {
 
 /// The state of this proxy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct OwnState {
     /// It stops, and no process has replaced it at its addresses.
     pub is_leaving: bool,
     /// Its list comes from the leader, so the other proxies have it too.
@@ -102,8 +102,8 @@ pub struct View {
 impl View {
     /// The view of the proxy `me`. Where the list has no fitting proxy, `me` takes the part.
     #[must_use]
-    pub fn new(me: &Peer, list: &Peers, standing: Standing) -> Self {
-        let Standing { is_leaving, is_current } = standing;
+    pub fn new(me: &Peer, list: &Peers, own_state: OwnState) -> Self {
+        let OwnState { is_leaving, is_current } = own_state;
         // Without the leader, nobody else takes this proxy off the list.
         let is_gone = is_leaving && !is_current;
         let peers: Vec<&Peer> = list.peers.iter().filter(|peer| !is_gone || *peer != me).collect();
@@ -247,8 +247,8 @@ pub fn announced(
 mod tests {
     use super::*;
 
-    const SERVING: Standing = Standing { is_leaving: false, is_current: true };
-    const LEAVING: Standing = Standing { is_leaving: true, is_current: true };
+    const SERVING: OwnState = OwnState { is_leaving: false, is_current: true };
+    const LEAVING: OwnState = OwnState { is_leaving: true, is_current: true };
 
     fn peer(host: &str) -> Peer {
         Peer {
@@ -260,10 +260,10 @@ mod tests {
         }
     }
 
-    fn view(me: &Peer, peers: &[&Peer], standing: Standing) -> View {
+    fn view(me: &Peer, peers: &[&Peer], own_state: OwnState) -> View {
         let peers = peers.iter().map(|peer| (*peer).clone()).collect();
         let list = Peers { number: 1, peers, knows_short_cursors: true, ..Peers::default() };
-        View::new(me, &list, standing)
+        View::new(me, &list, own_state)
     }
 
     fn shown(endpoints: &[Endpoint]) -> Vec<String> {
@@ -324,7 +324,7 @@ mod tests {
         assert!(view(&me, &[&me, &other], SERVING).redirects);
         assert!(!view(&me, &[&other], SERVING).redirects);
         assert!(view(&me, &[&other], LEAVING).redirects);
-        let cut_off = view(&me, &[&me, &other], Standing { is_current: false, ..LEAVING });
+        let cut_off = view(&me, &[&me, &other], OwnState { is_current: false, ..LEAVING });
         assert_eq!((cut_off.redirects, cut_off.master), (false, Endpoint::parse("b:1")));
     }
 

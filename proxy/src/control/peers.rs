@@ -5,7 +5,7 @@
 
 use super::state::State;
 use crate::messages::ShardMessage;
-use crate::peers::{Standing, View};
+use crate::peers::{OwnState, View};
 use crate::tls;
 use codis_proto::link::v1::{Peer, Peers};
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl State {
         // Clients ignore a notification whose number they have seen.
         list.number += known.unreachable.len() as u64;
         let is_leaving = self.is_draining() && self.successor().is_none();
-        let mut view = View::new(&self.facts.peer, &list, Standing { is_leaving, is_current });
+        let mut view = View::new(&self.facts.peer, &list, OwnState { is_leaving, is_current });
         // Some libraries verify the new host, and others the configured one. Both work if the
         // proxies share a certificate, which this one suggests by naming the other.
         view.refuges[1].retain(|refuge| tls::is_certified(&self.config(), &refuge.host));

@@ -7,7 +7,7 @@ mod original_sentinel;
 
 use crate::bed::Bed;
 use codis_proxy::cluster_slots::Share;
-use codis_testbed::{Client, Orphan, Proxy, Value, eventually, free_port};
+use codis_testbed::{Client, Orphan, Proxy, ProxyOptions, Value, eventually, free_port};
 
 /// A proxy that is told to stop then serves until the test ends.
 const LONG_DRAIN: &str = "drain_time = \"10m\"";
@@ -60,12 +60,14 @@ fn master(sentinel: u16) -> (String, u16) {
 
 /// Starts another proxy with further ports, and waits until all know it.
 fn join(bed: &Bed, nodes: &mut Vec<Node>, settings: &str) {
+    join_with(bed.proxy_options().set(settings), nodes);
+}
+
+fn join_with(options: ProxyOptions, nodes: &mut Vec<Node>) {
     let (cluster, sentinel) = (free_port(), free_port());
-    let options = bed
-        .proxy_options()
+    let options = options
         .set(&format!("proxy_cluster_addr = \"127.0.0.1:{cluster}\""))
-        .set(&format!("proxy_sentinel_addr = \"127.0.0.1:{sentinel}\""))
-        .set(settings);
+        .set(&format!("proxy_sentinel_addr = \"127.0.0.1:{sentinel}\""));
     nodes.push(Node { proxy: Proxy::start(&options), cluster, sentinel });
     await_masters(nodes);
 }
