@@ -75,8 +75,13 @@ impl Bed {
 
     /// Starts one member, and two groups with all slots.
     pub fn without_proxies() -> Self {
+        Self::of_members(1)
+    }
+
+    /// The same with this many members.
+    pub fn of_members(members: usize) -> Self {
         let admin = beside(Path::new(PROXY), "codis-admin");
-        Self::start_shards(MemberOptions::founders(&meta(), 1), &admin, "", &[])
+        Self::start_shards(MemberOptions::founders(&meta(), members), &admin, "", &[])
     }
 
     /// `shards` has the number of shards of each proxy.

@@ -1,9 +1,12 @@
 //! What a node does beyond Redis Cluster: for clients with an old view, and on shared servers.
 
 use super::{LONG_DRAIN, Node, await_masters, connect, join, leave, masters, owner, scan, start};
+use crate::bed::Bed;
+use crate::members::leader;
 use codis_testbed::{Client, Value, converges, encode, eventually, sized};
 use std::collections::BTreeSet;
 use std::thread;
+use std::time::Duration;
 
 fn clients(nodes: &[Node]) -> Vec<Client> {
     nodes.iter().map(|node| connect(node.cluster)).collect()
@@ -244,7 +247,7 @@ fn a_flush_removes_the_keys_of_its_node_and_no_others_while_slots_move() {
             format!("slots migrate --beg 0 --end 300 --gid {} --confirm --wait", 2 - round % 2);
         thread::scope(|scope| {
             scope.spawn(|| bed.admin.run(&line));
-            thread::sleep(std::time::Duration::from_millis(100 * round as u64));
+            thread::sleep(Duration::from_millis(100 * round as u64));
             assert_eq!(flushed.run(["FLUSHALL", "FLUSHDB ASYNC"][round % 2]), Value::ok());
         });
         let left: BTreeSet<String> = data.run("KEYS *").items().iter().map(Value::text).collect();
@@ -257,20 +260,24 @@ fn a_flush_removes_the_keys_of_its_node_and_no_others_while_slots_move() {
 }
 
 #[test]
-fn a_leader_that_was_paused_keeps_the_nodes_and_their_order() {
-    let (bed, nodes) = start(3);
-    let changes = || {
-        let of = |node: &Node| node.proxy.process().printed().matches("cluster port have").count();
-        Vec::from_iter(nodes.iter().map(of))
-    };
-    let (before, leader) = (changes(), bed.group.members[0].process());
-    leader.freeze();
-    thread::sleep(std::time::Duration::from_secs(5));
-    leader.thaw();
-    // By then the leader has made a list again.
-    thread::sleep(std::time::Duration::from_secs(5));
-    await_masters(&nodes);
-    assert_eq!(changes(), before);
+fn a_leader_that_was_paused_and_its_successor_keep_the_nodes_and_their_order() {
+    for members in [1, 3] {
+        let (bed, mut nodes) = (Bed::of_members(members), Vec::new());
+        (0..3).for_each(|_| join(&bed, &mut nodes, ""));
+        let changes = || {
+            let of =
+                |node: &Node| node.proxy.process().printed().matches("port have changed").count();
+            Vec::from_iter(nodes.iter().map(of))
+        };
+        let (before, leader) = (changes(), bed.group.members[leader(&bed.admin) - 1].process());
+        leader.freeze();
+        thread::sleep(Duration::from_secs(9));
+        leader.thaw();
+        // By then there is a list again.
+        thread::sleep(Duration::from_secs(5));
+        await_masters(&nodes);
+        assert_eq!(changes(), before, "with {members} members");
+    }
 }
 
 #[test]

@@ -29,15 +29,17 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 const ABSENCE_MAX: Duration = Duration::from_millis(250);
 
 /// How long a new leader waits for the reports of all proxies before it makes a list, and how often
-/// it checks for them.
-const ARRIVAL_MAX: Duration = Duration::from_secs(3);
+/// it checks for them. A proxy needs 4 s to give up a leader that hangs, and may try it for 3 more.
+const ARRIVAL_MAX: Duration = Duration::from_secs(8);
 const ARRIVAL_PERIOD: Duration = Duration::from_millis(50);
 
 /// How often the list is compared with the replicas in the state.
 const REPLICAS_PERIOD: Duration = Duration::from_secs(1);
 
-/// If an update comes this long after the previous one, the member itself was not running.
+/// If an update comes this long after the previous one, the member itself was not running. The
+/// proxies then only seem silent, and get the second time to connect again.
 const STALL_MIN: Duration = Duration::from_secs(2);
+const RECONNECT_MAX: Duration = Duration::from_secs(3);
 
 /// The shortest time between two lists.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -215,9 +217,8 @@ impl Links {
                 *self.roster.replicas.lock() = replicas;
             }
             *self.roster.addresses.lock() = self.servers.names().to_fallbacks();
-            // The proxies only seem silent, and need time to connect again.
             if updated.elapsed() >= STALL_MIN {
-                sleep(ARRIVAL_MAX).await;
+                sleep(RECONNECT_MAX).await;
             }
             updated = Instant::now();
             let due = self.roster.update(updated).min(updated + REPLICAS_PERIOD);
