@@ -185,6 +185,8 @@ class Test:
             client.stop()
             self.clients.remove(client)
         self.first.start()
+        # phpredis crashes if it reads the slots just before a node joins, and connects just after.
+        self.settle()
         victim = self.others[0]
         victim.process.kill()
         # Requests fail until the others notice. Libraries send requests in flight again.
