@@ -50,20 +50,23 @@ $redis = null;
 while ($line = fgets(STDIN)) {
     $request = json_decode($line);
     try {
+        // A RedisCluster keeps its first list of masters. The manual says to restart such a worker
+        // after a join, which happens here before it lists the keys.
+        if ($mode === "cluster" && count($request) === 1) {
+            $redis = null;
+        }
         $redis ??= connect($mode, $seeds, $master);
-        // A RedisCluster keeps its first list of masters, so the next web request lists the keys.
-        $asked = $mode === "cluster" && count($request) === 1 ? connect($mode, $seeds, $master) : $redis;
-        $asked->clearLastError();
+        $redis->clearLastError();
         $value = match ($request[0]) {
-            "push" => $asked->rPush($request[1], $request[2]),
-            "last" => $asked->lIndex($request[1], -1),
-            "scan" => scan($asked),
-            "keys" => $asked->keys("*"),
-            "dbsize" => $asked instanceof Redis
-                ? $asked->dbSize()
-                : array_sum(array_map($asked->dbSize(...), $asked->_masters())),
+            "push" => $redis->rPush($request[1], $request[2]),
+            "last" => $redis->lIndex($request[1], -1),
+            "scan" => scan($redis),
+            "keys" => $redis->keys("*"),
+            "dbsize" => $redis instanceof Redis
+                ? $redis->dbSize()
+                : array_sum(array_map($redis->dbSize(...), $redis->_masters())),
         };
-        $reply = $value === false ? ["error" => $asked->getLastError() ?? "false"] : ["value" => $value];
+        $reply = $value === false ? ["error" => $redis->getLastError() ?? "false"] : ["value" => $value];
     } catch (RedisException | RedisClusterException $error) {
         $reply = ["error" => $error->getMessage()];
         // As an application does in its next web request.
