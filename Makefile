@@ -32,7 +32,7 @@ proto: ## Regenerate the Rust types of the .proto files
 commands: ## Regenerate the command table and docs/reference/commands.md from the checked-in classes and facts
 	cargo run --locked -q -p codis-proxy --example gen_commands
 
-settings: ## Regenerate the tables of docs/reference/proxy-settings.md from proxy/src/config/settings.rs
+settings: ## Regenerate the tables of docs/reference/proxy-settings.md from proxy/dataplane/src/config/settings.rs
 	CODIS_WRITE_SETTINGS=1 T=the_page_says_what_the_table_of_settings scripts/test.sh small
 
 problems: ## Regenerate the table of docs/reference/problems.md from meta/problems/src/catalogue.rs

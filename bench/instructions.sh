@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The engine's instructions per request, counted with callgrind and compared with
 # bench/instructions.txt. Fails if a load needs more than 5 % above its own record. With --write,
-# updates the file. With --tested, the proxy's crate is built as for simulations, with all
+# updates the file. With --tested, the data plane is built as for simulations, with all
 # assertions, which `make test-full` has done already; these counts are kept beside the others.
 #
 # The count is the difference between two runs with a different number of turns, so that startup and
@@ -18,12 +18,12 @@ command -v valgrind >/dev/null || {
     echo "error: valgrind is not installed; apt-get install valgrind" >&2
     exit 1
 }
-# By default the proxy's crate is built as in a release, its dependencies as for the tests, which
+# By default the data plane is built as in a release, its dependencies as for the tests, which
 # avoids another build. A package, with link-time optimisation, needs 2 % fewer instructions.
-own=profile.test.package.codis-proxy
+own=profile.test.package.codis-dataplane
 build=release
-options=(--config "$own.opt-level=3" --config "$own.codegen-units=1"
-    --config "$own.debug-assertions=false" --config "$own.overflow-checks=false")
+options=(--config "$own.opt-level=3" --config "$own.debug-assertions=false"
+    --config "$own.overflow-checks=false")
 write=
 for option in "$@"; do
     case $option in
@@ -40,7 +40,7 @@ for option in "$@"; do
 done
 # Incremental compilation inlines less. The variable would override the option.
 unset CARGO_INCREMENTAL
-options+=(--config "$own.incremental=false")
+options+=(--config "$own.incremental=false" --config "$own.codegen-units=1")
 cargo build --locked --quiet --workspace --profile test --example engine_load "${options[@]}"
 
 # The number of instructions for a load with this many turns.

@@ -21,6 +21,12 @@ checks links "${files[@]}"
 
 scripts/lint-languages.sh
 
+barred='^(axum|hyper|raft|tonic) '
+if cargo tree --locked -p codis-dataplane -e normal --prefix none | grep -E "$barred"; then
+    echo "error: codis-dataplane must not depend on the crates above; see its Cargo.toml" >&2
+    exit 1
+fi
+
 cargo clippy --locked --workspace --all-targets -- -D warnings
 if command -v shellcheck >/dev/null; then
     listed -z -- '*.sh' .ci/run | xargs -0 shellcheck

@@ -10,10 +10,10 @@ cd "$(dirname "$0")/.."
 scripts/need-rust.sh
 scripts/install.sh dh=debhelper help2man=help2man jq=jq
 
-programs=(codis-proxy codis-meta codis-dashboard codis-fe codis-admin codis-loadtest)
+programs=(codis-proxy codis-meta codis-fe codis-admin codis-loadtest)
 bin=${CODIS_BIN_DIR:-}
 if [ -z "$bin" ]; then
-    CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked
+    CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked "${programs[@]/#/--bin=}"
     bin=${CARGO_TARGET_DIR:-target}/release
 fi
 bin=$(realpath "$bin")
@@ -100,6 +100,8 @@ licences() {
 }
 
 for program in "${programs[@]}"; do cp "$bin/$program" "$stage/bin/"; done
+ln -s codis-meta "$stage/bin/codis-dashboard"
+PATH=$stage/bin:$PATH
 
 # The proxy looks for a member on its own machine, so that both work there without further
 # configuration.

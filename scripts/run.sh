@@ -14,11 +14,12 @@ scripts/install.sh redis-server=redis-server redis-cli=redis-tools
 program=${CODIS_LOADTEST_BINARY:-}
 if [ -z "$program" ]; then
     scripts/need-rust.sh
-    # Built quickly by default; PROFILE=release builds for speed.
+    # By default only the data plane is optimised; PROFILE=release optimises the rest too.
     profile=${PROFILE:-dev}
     echo "building (this takes some minutes the first time)"
     CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false setpriv --pdeathsig TERM -- \
-        cargo build --profile "$profile" --locked --no-default-features
+        cargo build --profile "$profile" --locked --no-default-features \
+        --bin codis-proxy --bin codis-admin --bin codis-loadtest
     program=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}/codis-loadtest
 fi
 

@@ -36,7 +36,8 @@ echo "SEED=$seed"
 
 properties() {
     PROPTEST_RNG_SEED=$seed PROPTEST_CASES=${PROPTEST_CASES:-10000} \
-        cargo test --locked --release -p codis-service -p codis-member -p codis-proxy --lib
+        cargo test --locked --release --lib \
+            -p codis-service -p codis-config -p codis-member -p codis-dataplane -p codis-proxy
 }
 
 faults() {

@@ -107,8 +107,6 @@ script_pid() { tr -d ' ' <"/proc/$make_pid/task/$make_pid/children"; }
 start "Ctrl-C ends all of it"
 redis-benchmark -p "$proxy_port" -n 100 -c 5 -q -t ping,set,get,incr,lpush,mset >/dev/null ||
     fail "redis-benchmark"
-[[ $CODIS_LOADTEST_BINARY == */release/* ]] || grep -q 'run: make run PROFILE=release$' "$output" ||
-    fail "it does not say that this build is unoptimised"
 kill -INT -- "-$make_pid"
 nothing_is_left
 

@@ -54,8 +54,9 @@ export RUST_BACKTRACE=0
 export NEXTEST_DOUBLE_SPAWN=0
 
 # Only the simulations and the instruction counts use this second build.
-optimised=(--config profile.test.package.codis-proxy.opt-level=2
-    --config profile.test.package.codis-proxy.incremental=false
+optimised=(--config profile.test.package.codis-dataplane.opt-level=2
+    --config profile.test.package.codis-dataplane.codegen-units=1
+    --config profile.test.package.codis-dataplane.incremental=false
     --config profile.test.package.codis-simulation.opt-level=2)
 options=(--locked)
 # A pattern need not match in every part. The report fails if it matches in none.

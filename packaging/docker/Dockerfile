@@ -8,9 +8,11 @@ COPY . .
 ARG CODIS_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked \
+    --bin codis-proxy --bin codis-meta --bin codis-fe --bin codis-admin --bin codis-loadtest \
     && mkdir /programs \
     && cd target/release \
-    && cp codis-proxy codis-meta codis-dashboard codis-fe codis-admin codis-loadtest /programs/
+    && cp codis-proxy codis-meta codis-fe codis-admin codis-loadtest /programs/ \
+    && ln -s codis-meta /programs/codis-dashboard
 
 FROM docker.io/library/debian:bookworm-slim
 RUN groupadd --gid 10001 codis \

@@ -19,6 +19,8 @@ const FILES: [&str; 7] = [
     "codis/admin/v1/admin.proto",
 ];
 
+const GRPC_ONLY: &str = "#[cfg(feature = \"grpc\")]";
+
 fn generate(to: &Path) -> Result<(), Box<dyn Error>> {
     let descriptors = protox::compile(FILES, ["."])?;
     // For server reflection and JSON. Positions without a comment only make it slow to load.
@@ -35,6 +37,8 @@ fn generate(to: &Path) -> Result<(), Box<dyn Error>> {
         // Made once, sent to many.
         .bytes(".codis.link.v1.MemberMessage")
         .bytes(".codis.member.v1.Packet")
+        .client_mod_attribute(".", GRPC_ONLY)
+        .server_mod_attribute(".", GRPC_ONLY)
         .out_dir(to)
         .compile_fds(descriptors)?;
     Ok(())

@@ -11,9 +11,9 @@ use std::fmt::Write as _;
 
 /// The generated files' contents.
 pub(crate) struct Output {
-    /// `proxy/src/command/table.rs`
+    /// `proxy/dataplane/src/command/table.rs`
     pub(crate) table: String,
-    /// `proxy/src/command/commands.resp`
+    /// `proxy/dataplane/src/command/commands.resp`
     pub(crate) entries: Vec<u8>,
     /// `docs/reference/commands.md`
     pub(crate) page: String,

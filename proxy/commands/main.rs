@@ -7,17 +7,17 @@
 mod classes;
 mod facts;
 mod generate;
-#[path = "../src/command/hash.rs"]
+#[path = "../dataplane/src/command/hash.rs"]
 mod hash;
 mod page;
 
-use codis_proxy::command::SERVERS;
+use codis_dataplane::command::SERVERS;
 use codis_testbed::Client;
 use std::io::{self, Write};
 use std::path::Path;
 
 fn main() -> io::Result<()> {
-    let command = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/command");
+    let command = Path::new(env!("CARGO_MANIFEST_DIR")).join("dataplane/src/command");
     let mut addresses = std::env::args().skip(1);
     let Some(address) = addresses.next() else {
         let facts = facts::checked_in(&std::fs::read(command.join("commands.resp"))?)?;
@@ -39,7 +39,7 @@ fn write(command: &Path, names: &str, facts: Vec<facts::Fact>) -> io::Result<()>
     let output = generate::generate(names, facts).map_err(io::Error::other)?;
     std::fs::write(command.join("table.rs"), output.table)?;
     std::fs::write(command.join("commands.resp"), output.entries)?;
-    std::fs::write(command.join("../../../docs/reference/commands.md"), output.page)?;
+    std::fs::write(command.join("../../../../docs/reference/commands.md"), output.page)?;
     writeln!(io::stdout(), "written from {names}")
 }
 

@@ -4,8 +4,8 @@
 
 use crate::compat::flags::Retired;
 use crate::compat::join::Found;
-use crate::config::{Loaded, ProxyConfig, Secret};
 use clap::Parser;
+use codis_dataplane::config::{Loaded, ProxyConfig, Secret};
 use codis_service::address::plain;
 use codis_service::flags::{CliError, STYLES, override_secret, override_unless_empty, secret};
 use codis_service::logging::Level;
@@ -140,7 +140,7 @@ impl Cli {
     /// The file or the value of a flag is invalid.
     pub fn settings(&self) -> Result<Loaded, CliError> {
         let mut loaded = match &self.config {
-            Some(path) => crate::config::load(path)?,
+            Some(path) => codis_dataplane::config::load(path)?,
             None => Loaded { config: ProxyConfig::default(), warnings: Vec::new() },
         };
         let config = &mut loaded.config;

@@ -1,6 +1,6 @@
 //! The limit on open files, and how many connections it allows.
 
-use crate::config::{ProxyConfig, SetError};
+use codis_dataplane::config::{ProxyConfig, SetError};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::os::fd::RawFd;

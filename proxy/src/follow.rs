@@ -2,12 +2,12 @@
 //! there is one, the link, and the wait for the first topology. Once started, they are run by
 //! [`crate::control`] and [`crate::member`].
 
-use crate::config::ProxyConfig;
 use crate::control::{Begin, FIRST_WAIT, Facts, Kept, Link, LinkConfig, Signals};
 use crate::member::Member;
 use crate::persisted::{DataDir, PersistedTopology};
 use crate::successor::Inside;
-use crate::topology::Topology;
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::topology::Topology;
 use codis_member::config::MetaConfig;
 use codis_service::address::host_port;
 use codis_service::tls::Trust;
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     fn config(toml: &str) -> ProxyConfig {
-        crate::config::parse(toml, "proxy.toml").expect("a good file").config
+        codis_dataplane::config::parse(toml, "proxy.toml").expect("a good file").config
     }
 
     fn addresses_of(toml: &str) -> Vec<String> {

@@ -1,9 +1,9 @@
 //! The sockets that a proxy listens on. They are bound by the proxy itself, or handed over by its
 //! predecessor ([`crate::successor`]).
 
-use crate::clients::{Entrance, Port};
-use crate::config::{Listen, ProtoType, ProxyConfig};
 use crate::successor::{Inheritance, Named};
+use codis_dataplane::clients::{Entrance, Port};
+use codis_dataplane::config::{Listen, ProtoType, ProxyConfig};
 use codis_service::protected::OpenPort;
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::io;

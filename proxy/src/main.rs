@@ -2,20 +2,21 @@
 //! the control plane, and ends with its exit code.
 
 use codis_conventions::connection::bearer;
+use codis_dataplane::config::{self, Listen, ProxyConfig};
+use codis_dataplane::engine::Settings;
+use codis_dataplane::messages::{ControlMessage, ShardMailbox, ShardMessage};
+use codis_dataplane::net::{self, Driver};
+use codis_dataplane::peers::{OwnState, View};
+use codis_dataplane::shard::{self, Acceptor, ShardConfig, ShardSender};
+use codis_dataplane::tls::Tls;
+use codis_dataplane::topology::Topology;
 use codis_member::config::MetaConfig;
+use codis_proxy::announced::announced;
 use codis_proxy::cli::Cli;
 use codis_proxy::compat::{fillslots, join};
-use codis_proxy::config::{self, Listen, ProxyConfig};
-use codis_proxy::control::{self, Control, Facts, ShardMailbox, Signals, Source};
-use codis_proxy::engine::Settings;
+use codis_proxy::control::{self, Control, Facts, Signals, Source};
 use codis_proxy::listening::{Listener, Listening};
-use codis_proxy::messages::{ControlMessage, ShardMessage};
-use codis_proxy::net::{self, Driver};
-use codis_proxy::peers::{self, OwnState, View};
-use codis_proxy::shard::{self, Acceptor, ShardConfig, ShardSender};
 use codis_proxy::successor::{Handover, Inheritance};
-use codis_proxy::tls::Tls;
-use codis_proxy::topology::Topology;
 use codis_proxy::{descriptors, follow};
 use codis_service::cores::{allowed_cores, bind_thread, resolve_ncpu};
 use codis_service::logging::Logging;
@@ -125,7 +126,7 @@ fn serve(
         Facts::gather(admin_addr, &proxy_addr, (ncpu, driver.name()), cli.config.as_deref());
     let facts = facts.with_tls_at(&proxy_tls_addr);
     let mut facts = facts.shown_as(cli.host_admin.as_deref(), cli.host_proxy.as_deref());
-    facts.peer = peers::announced(&config, &listening, &facts.hostname, cli.host_proxy.as_deref());
+    facts.peer = announced(&config, &listening, &facts.hostname, cli.host_proxy.as_deref());
     facts.coordinator = cli.coordinator.given().map(|(_, coordinator)| coordinator);
     let mut handover = handover(&config, &listening)?;
     let (topology, link) = if config.follows_group() {

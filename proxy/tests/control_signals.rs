@@ -1,15 +1,14 @@
 //! Tests the control plane with real signals. Signals go to the whole process, so this test is the
 //! only one in its program.
 
-use codis_proxy::config::ProxyConfig;
-use codis_proxy::control::{
-    Control, Exit, Facts, Log, ShardGone, ShardMailbox, Signals, Source, run,
-};
-use codis_proxy::ids::Id;
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::ids::Id;
+use codis_dataplane::messages::{ControlMessage, ShardMessage};
+use codis_dataplane::messages::{ShardGone, ShardMailbox};
+use codis_dataplane::topology::Topology;
+use codis_proxy::control::{Control, Exit, Facts, Log, Signals, Source, run};
 use codis_proxy::logging::Level;
-use codis_proxy::messages::{ControlMessage, ShardMessage};
 use codis_proxy::successor::Handover;
-use codis_proxy::topology::Topology;
 use parking_lot::Mutex;
 use rustix::process::{Signal, getpid, kill_process};
 use std::net::{TcpListener, TcpStream};

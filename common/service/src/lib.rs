@@ -5,6 +5,7 @@
 
 pub mod address;
 pub mod backoff;
+#[cfg(feature = "http")]
 pub mod compat;
 pub mod config;
 pub mod cores;
@@ -12,11 +13,13 @@ pub mod data_dir;
 pub mod exposition;
 pub mod flags;
 pub mod hex;
+#[cfg(feature = "http")]
 pub mod http;
 pub mod lag;
 pub mod latency;
 pub mod logging;
 pub mod names;
+#[cfg(feature = "http")]
 pub mod pages;
 pub mod panics;
 pub mod pem;

@@ -201,6 +201,9 @@ mod tests {
     #[test]
     fn a_password_that_no_header_can_carry_is_refused() {
         assert_eq!(Token::new("a\nb"), Err(Unfit));
+        for password in ('\0'..='\u{100}').map(|it| format!("a{it}b")) {
+            assert_eq!(Token::new(&password).is_ok(), codis_config::fits_header(&password));
+        }
     }
 
     #[test]

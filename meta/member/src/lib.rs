@@ -14,11 +14,11 @@ pub mod cli;
 pub mod client;
 pub mod clock;
 mod compat;
-pub mod config;
 pub mod daemon;
 pub mod json;
 pub mod load;
 pub mod server;
 pub mod transport;
 
+pub use codis_config as config;
 pub use compat::coordinator;

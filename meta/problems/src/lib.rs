@@ -11,9 +11,6 @@ use std::collections::BTreeMap;
 
 use codis_proto::admin::v1 as api;
 pub use codis_proto::problem::v1::{Effect, Phrase, Problem, Remedy, Severity, Subject};
-use prost::Message as _;
-use tonic::Status;
-use tonic::metadata::MetadataValue;
 
 /// A row of a table.
 #[derive(Debug)]
@@ -71,10 +68,14 @@ pub mod catalogue;
 pub mod phrases;
 mod reason;
 pub mod reasons;
+#[cfg(feature = "grpc")]
+mod status;
 
 pub use catalogue::Code;
 use reason::fill_chinese;
 pub use reason::{NESTED, Reason, templates};
+#[cfg(feature = "grpc")]
+pub use status::{attach, attached, unavailable};
 
 type Values = BTreeMap<String, String>;
 
@@ -229,27 +230,4 @@ macro_rules! notes {
 notes! {
     api::Changed, api::MovesChecked, api::PlacementSuggestions, api::ProxyDone, api::RebalancePlan,
     api::ReleasedServer, api::ShapePlan, codis_proto::link::v1::Done
-}
-
-/// The metadata key of the problem for which a call has failed.
-const PROBLEM_KEY: &str = "codis-problem-bin";
-
-/// Adds the problem for which a call has failed to its status.
-#[must_use]
-pub fn attach(mut status: Status, problem: &Problem) -> Status {
-    let value = MetadataValue::from_bytes(&problem.encode_to_vec());
-    status.metadata_mut().insert_bin(PROBLEM_KEY, value);
-    status
-}
-
-/// The problem that [`attach`] has added.
-#[must_use]
-pub fn attached(status: &Status) -> Option<Problem> {
-    Problem::decode(status.metadata().get_bin(PROBLEM_KEY)?.to_bytes().ok()?).ok()
-}
-
-/// The status of a call that fails for now because of this problem.
-#[must_use]
-pub fn unavailable(problem: &Problem) -> Status {
-    attach(Status::unavailable(&problem.text), problem)
 }

@@ -1564,6 +1564,7 @@ pub struct CancelSlotsRequest {
     pub end: u32,
 }
 /// Generated client implementations.
+#[cfg(feature = "grpc")]
 pub mod admin_client {
     #![allow(
         unused_variables,
@@ -2952,6 +2953,7 @@ pub mod admin_client {
     }
 }
 /// Generated server implementations.
+#[cfg(feature = "grpc")]
 pub mod admin_server {
     #![allow(
         unused_variables,

@@ -664,6 +664,7 @@ impl ScriptDoubt {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "grpc")]
 pub mod link_client {
     #![allow(
         unused_variables,
@@ -807,6 +808,7 @@ pub mod link_client {
     }
 }
 /// Generated server implementations.
+#[cfg(feature = "grpc")]
 pub mod link_server {
     #![allow(
         unused_variables,

@@ -47,6 +47,7 @@ pub struct Packet {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Delivered {}
 /// Generated client implementations.
+#[cfg(feature = "grpc")]
 pub mod member_client {
     #![allow(
         unused_variables,
@@ -187,6 +188,7 @@ pub mod member_client {
     }
 }
 /// Generated server implementations.
+#[cfg(feature = "grpc")]
 pub mod member_server {
     #![allow(
         unused_variables,

@@ -1,13 +1,13 @@
 //! Fuzzes the engine: any valid order of events leaves it consistent, and empty at the end.
 
-use codis_proxy::config::ProxyConfig;
-use codis_proxy::drive::{Drive, receive_directly};
-use codis_proxy::engine::{Effect, Engine, Segment, Settings};
-use codis_proxy::ids::{BackendId, SessionId};
-use codis_proxy::net::Token;
-use codis_proxy::shard::{Connections, User};
-use codis_proxy::slots::SLOT_COUNT;
-use codis_proxy::topology::{Group, GroupIndex, Slot, SlotState, Topology, WriteAcks};
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::drive::{Drive, receive_directly};
+use codis_dataplane::engine::{Effect, Engine, Segment, Settings};
+use codis_dataplane::ids::{BackendId, SessionId};
+use codis_dataplane::net::Token;
+use codis_dataplane::shard::{Connections, User};
+use codis_dataplane::slots::SLOT_COUNT;
+use codis_dataplane::topology::{Group, GroupIndex, Slot, SlotState, Topology, WriteAcks};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The reply scanner: any cut of a stream has the same ends as the whole stream.
 
-use codis_proxy::resp::reply::{Scan, Scanner};
+use codis_dataplane::resp::reply::{Scan, Scanner};
 
 /// The first byte is the length of the pieces, the rest the stream.
 pub fn run(data: &[u8]) {

@@ -1,8 +1,8 @@
 //! The request parser: any cut of a stream reads as the whole stream does.
 
-use codis_proxy::command;
-use codis_proxy::resp::request::{Limits, Parsed, Progress, ProtocolError, parse};
-use codis_proxy::resp::{Request, inline};
+use codis_dataplane::command;
+use codis_dataplane::resp::request::{Limits, Parsed, Progress, ProtocolError, parse};
+use codis_dataplane::resp::{Request, inline};
 
 /// What a stream says, request by request.
 #[derive(Debug, PartialEq, Eq)]

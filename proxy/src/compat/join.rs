@@ -12,10 +12,10 @@
 //! manages the proxy.
 
 use crate::cli::Cli;
-use crate::config::ProxyConfig;
 use crate::control::state::State;
-use crate::topology::SlotState;
 use axum::http::{Request, StatusCode};
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::topology::SlotState;
 use codis_member::coordinator::Coordinator;
 use codis_service::address::{check_server, host_port};
 use std::path::Path;

@@ -5,7 +5,7 @@
 //! and nothing here runs.
 
 use crate::control::state::State;
-use crate::topology::Topology;
+use codis_dataplane::topology::Topology;
 use codis_reconcile::masters_named_by;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -146,13 +146,13 @@ mod tests {
     #[tokio::test]
     async fn a_name_that_cannot_be_resolved_for_a_moment_keeps_its_addresses() {
         let mut topology = Topology::offline();
-        topology.groups.push(crate::topology::Group {
+        topology.groups.push(codis_dataplane::topology::Group {
             id: 1,
             master: "gone.invalid:1".into(),
             replicas: Vec::new(),
             has_replicas: false,
             guarded: false,
-            write_acks: crate::topology::WriteAcks::default(),
+            write_acks: codis_dataplane::topology::WriteAcks::default(),
             own_replicas: None,
             tenure: Default::default(),
         });

@@ -1,8 +1,8 @@
 //! Keeps the fields of earlier releases in INFO, `/metrics` and `/proxy`, for programs that read
 //! them.
 
-use crate::config::ProxyConfig;
-use crate::stats::{Kind, Metric, ShardMetrics};
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::stats::{Kind, Metric, ShardMetrics};
 use serde_json::Value;
 
 const fn retired(family: &'static str, info: &'static str) -> Metric<ShardMetrics> {

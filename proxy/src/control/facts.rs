@@ -1,7 +1,7 @@
 //! Facts that do not change while the process runs: its identity, its addresses, its start time.
 
-use crate::config::ProxyConfig;
 use codis_conventions::identity::{TOKEN_BYTES, TOKEN_DIGITS};
+use codis_dataplane::config::ProxyConfig;
 use codis_proto::link::v1::Peer;
 use codis_service::address::{self, host_port};
 use codis_service::compat::time_text;

@@ -1,9 +1,9 @@
 //! What the masters say about themselves, for INFO and CONFIG GET. The first shard asks them.
 
 use super::shards::Shards;
-use crate::figures::{Figures, Report};
-use crate::messages::{ShardMessage, Survey};
-use crate::topology::{Address, Topology};
+use codis_dataplane::figures::{Figures, Report};
+use codis_dataplane::messages::{ShardMessage, Survey};
+use codis_dataplane::topology::{Address, Topology};
 use codis_service::rounds::Rounds;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

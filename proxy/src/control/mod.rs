@@ -11,7 +11,7 @@
 //! and slow, so they run on another thread ([`aside`]). Simultaneous requests for the same data
 //! share one result.
 //!
-//! It communicates with shards only through [`crate::messages`]: a [`ShardMailbox`] leads to each
+//! It communicates with shards only through [`codis_dataplane::messages`]: a [`ShardMailbox`] leads to each
 //! shard, and one channel comes back from all of them. It waits for a shard only for a limited
 //! time. A shard never waits for it, except for the reply to a request. Nothing here knows about
 //! the sockets of clients or servers, the ring, or the engine.
@@ -26,6 +26,7 @@ pub(crate) mod link;
 mod masters;
 mod monitors;
 mod peers;
+mod proxy_protocol;
 mod questions;
 mod rate;
 mod reload;
@@ -40,23 +41,21 @@ pub(crate) mod testing;
 mod tests;
 pub(crate) mod totals;
 
-pub use crate::figures::REDIS_COMPATIBLE_VERSION;
+pub use codis_dataplane::figures::REDIS_COMPATIBLE_VERSION;
 pub use facts::{CODIS_VERSION, Facts, Model, SharedToken};
 pub use life::notify_service_manager;
 pub use link::{Begin, FIRST_WAIT, Kept, Link, LinkConfig};
 pub use reload::Source;
-pub use shards::{ShardGone, ShardMailbox};
 
-use crate::balancers;
-use crate::clients::shard_of;
 use crate::compat::{jodis, report, sentinels};
-use crate::config::ProxyConfig;
-use crate::ids::BackendId;
 use crate::logging::{Level, LogControl};
-use crate::messages::{Arrival, Ask, ControlMessage, ShardMessage};
 use crate::successor::Handover;
-use crate::topology::{Address, Topology};
 use aside::Aside;
+use codis_dataplane::clients::shard_of;
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::ids::BackendId;
+use codis_dataplane::messages::{Arrival, Ask, ControlMessage, ShardMailbox, ShardMessage};
+use codis_dataplane::topology::{Address, Topology};
 use codis_service::names::LOOKUPS_AT_A_TIME;
 use life::Life;
 use state::State;
@@ -444,7 +443,7 @@ impl QuestionTasks {
     /// Replies to `ask` exactly once. Questions begin in the order in which they arrive, so that
     /// the requests of one client reach the shards in order.
     fn take(&self, ask: Ask) {
-        if ask.question == crate::messages::Question::Monitor {
+        if ask.question == codis_dataplane::messages::Question::Monitor {
             return self.begin_monitor(ask);
         }
         let (state, permits) = (Arc::clone(&self.state), Arc::clone(&self.permits));
@@ -493,7 +492,7 @@ impl QuestionTasks {
     fn read_header(&self, arrival: Arrival, socket: OwnedFd) {
         let state = Arc::clone(&self.state);
         self.aside.spawn(async move {
-            let header = balancers::read_header(socket, state.idle_client()).await;
+            let header = proxy_protocol::read_header(socket, state.idle_client()).await;
             let _ = state.shards.tell(0, ShardMessage::Header(arrival, header));
         });
     }

@@ -2,7 +2,7 @@
 //! the whole process, and lines go from any shard to any other.
 
 use super::shards::{Answers, Shards};
-use crate::messages::{MonitorLines, ShardMessage};
+use codis_dataplane::messages::{MonitorLines, ShardMessage};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

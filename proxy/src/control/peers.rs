@@ -1,12 +1,12 @@
-//! Keeps the shards' [view](crate::peers) of the product's proxies up to date.
+//! Keeps the shards' [view](codis_dataplane::peers) of the product's proxies up to date.
 //!
 //! Without the leader, the last list stays in use. But clients in cluster mode and in Sentinel mode
 //! must not be sent to a proxy that has died since. So each proxy then probes the others itself.
 
 use super::state::State;
-use crate::messages::ShardMessage;
-use crate::peers::{OwnState, View};
-use crate::tls;
+use codis_dataplane::messages::ShardMessage;
+use codis_dataplane::peers::{OwnState, View};
+use codis_dataplane::tls;
 use codis_proto::link::v1::{Peer, Peers};
 use std::sync::Arc;
 use std::time::Duration;

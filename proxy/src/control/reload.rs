@@ -9,9 +9,9 @@
 //! that nobody has asked for never removes authentication.
 
 use super::state::State;
-use crate::config::{Loaded, ProxyConfig};
-use crate::tls;
-use crate::users::User;
+use codis_dataplane::config::{Loaded, ProxyConfig};
+use codis_dataplane::tls;
+use codis_dataplane::users::User;
 use codis_problems::{Problem, problem};
 use codis_service::tls::{TlsError, Written, written};
 use parking_lot::Mutex;
@@ -249,14 +249,14 @@ mod tests {
             let mut fixture = fixture(&[Manner::Answers]);
             let path = file.clone();
             fixture.control.source = Source::new(Some(file.clone()), move || {
-                crate::config::load(&path).map_err(|error| error.to_string())
+                codis_dataplane::config::load(&path).map_err(|error| error.to_string())
             });
             let (state, _seen) = fixture.state();
             watch(&state);
             std::fs::write(&file, &whole).expect("written");
             tokio::time::sleep(2 * PERIOD).await;
             let closed = state.config();
-            crate::config::load(&file).expect("a good file");
+            codis_dataplane::config::load(&file).expect("a good file");
             for text in ["session_auth = 'p", &cut] {
                 std::fs::write(&file, text).expect("written");
                 tokio::time::sleep(2 * PERIOD).await;

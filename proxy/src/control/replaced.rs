@@ -6,9 +6,9 @@
 //! the metadata group is down.
 
 use super::state::{Snapshot, State};
-use crate::config::ProxyConfig;
-use crate::resp::write;
-use crate::stats::{IsolatedMaster, LostReplica};
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::resp::write;
+use codis_dataplane::stats::{IsolatedMaster, LostReplica};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -89,7 +89,9 @@ async fn find(address: &str, config: &ProxyConfig) -> Found {
 
 async fn info_of(stream: TcpStream, address: &str, config: &ProxyConfig) -> Option<String> {
     let password = config.product_auth.expose();
-    let Some(tls) = crate::tls::dialing(config).ok()? else { return ask(stream, password).await };
+    let Some(tls) = codis_dataplane::tls::dialing(config).ok()? else {
+        return ask(stream, password).await;
+    };
     let name = tls.name_of(address).ok()?;
     ask(TlsConnector::from(tls.config).connect(name, stream).await.ok()?, password).await
 }

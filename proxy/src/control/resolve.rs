@@ -1,8 +1,8 @@
 //! Resolves host names for the shards, which must not wait for a name server themselves.
 
 use super::state::State;
-use crate::config::ProtoType;
-use crate::messages::ShardMessage;
+use codis_dataplane::config::ProtoType;
+use codis_dataplane::messages::ShardMessage;
 use std::net::SocketAddr;
 use std::sync::Arc;
 

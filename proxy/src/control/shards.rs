@@ -3,9 +3,9 @@
 //! A slow or dead shard never blocks the control thread. Every wait has a limit, and the result
 //! names the shards that did not answer.
 
-use crate::clients::{ClientInfo, KillFilter, SlowEntry};
-use crate::messages::ShardMessage;
-use crate::stats::ShardStats;
+use codis_dataplane::clients::{ClientInfo, KillFilter, SlowEntry};
+use codis_dataplane::messages::{ShardGone, ShardMailbox, ShardMessage};
+use codis_dataplane::stats::ShardStats;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -13,25 +13,6 @@ use tokio::time::{Instant, timeout_at};
 /// How long shards may take to answer. A shard answers between two turns of its event loop, each
 /// well under a millisecond. A shard that takes this long is stuck.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
-
-/// The sending end of a shard's mailbox. `send` must not block: it puts the message in a queue and
-/// wakes the shard.
-///
-/// A shard answers every message until it gets [`ShardMessage::Stop`], even after it has reported
-/// that it is drained.
-pub trait ShardMailbox: Send + Sync {
-    /// Puts `message` in the shard's queue. Messages are handled in the order in which they were
-    /// sent.
-    ///
-    /// # Errors
-    /// The shard has ended.
-    fn send(&self, message: ShardMessage) -> Result<(), ShardGone>;
-}
-
-/// The shard has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the shard has ended")]
-pub struct ShardGone;
 
 /// Why a shard's answer is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

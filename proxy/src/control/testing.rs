@@ -3,19 +3,20 @@
 
 use super::shards::Shards;
 use super::state::State;
-use super::{Control, Facts, Log, ShardGone, ShardMailbox, Signal, Source};
-use crate::clients::{ClientInfo, CutReason, KillFilter, SlowEntry};
-use crate::config::ProxyConfig;
-use crate::ids::{BackendId, SessionId};
+use super::{Control, Facts, Log, Signal, Source};
 use crate::logging::Level;
-use crate::messages::{ClientsWeight, ControlMessage, ShardMessage, Survey};
-use crate::resp::encode;
-use crate::stats::{
+use crate::successor::Handover;
+use codis_dataplane::clients::{ClientInfo, CutReason, KillFilter, SlowEntry};
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::ids::{BackendId, SessionId};
+use codis_dataplane::messages::{ClientsWeight, ControlMessage, ShardMessage, Survey};
+use codis_dataplane::messages::{ShardGone, ShardMailbox};
+use codis_dataplane::resp::encode;
+use codis_dataplane::stats::{
     BackendMetrics, BackendState, BackendStats, CommandStats, Histogram, PubsubStats, ShardMetrics,
     ShardStats,
 };
-use crate::successor::Handover;
-use crate::topology::{Address, Topology};
+use codis_dataplane::topology::{Address, Topology};
 use parking_lot::Mutex;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -191,7 +192,7 @@ impl FakeShard {
             ShardMessage::StatsReset => Seen::StatsReset,
             ShardMessage::Drain(_) => Seen::Drain,
             ShardMessage::Stop => Seen::Stop,
-            ShardMessage::Accepted(_) | ShardMessage::Fail => {
+            ShardMessage::Accepted(_) => {
                 unreachable!("the control thread sends none")
             }
         };

@@ -2,10 +2,10 @@
 
 use super::testing::{Manner, Running, Seen, fixture, fixture_with};
 use super::{Exit, Signal};
-use crate::config::{ByteSize, MemoryLimit, Period, ProxyConfig};
-use crate::ids::{Id, SessionId};
-use crate::messages::{Ask, ControlMessage, MonitorLines, Question};
-use crate::resp::Protocol;
+use codis_dataplane::config::{ByteSize, MemoryLimit, Period, ProxyConfig};
+use codis_dataplane::ids::{Id, SessionId};
+use codis_dataplane::messages::{Ask, ControlMessage, MonitorLines, Question};
+use codis_dataplane::resp::Protocol;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The counters of all shards added up.
 
-use crate::clients::CutReason;
-use crate::stats::{
+use codis_dataplane::clients::CutReason;
+use codis_dataplane::stats::{
     BackendMetrics, BackendState, BackendStats, CommandStats, Histogram, PubsubStats, ShardMetrics,
     ShardStats,
 };

@@ -9,7 +9,7 @@
 //! The version is that of the whole directory. Later formats keep this frame and the field of
 //! `Writer`, so that every release can say which one a directory needs.
 
-use crate::topology::{NotATopology, from_group};
+use codis_dataplane::topology::{NotATopology, from_group};
 use codis_proto::meta::v1 as pb;
 use codis_service::release::{self, NewerFormat};
 use prost::Message;

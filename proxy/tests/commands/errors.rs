@@ -2,7 +2,7 @@
 
 use crate::Call;
 use crate::redis::Redis;
-use codis_proxy::command::{COMMANDS, LookupError, resolve};
+use codis_dataplane::command::{COMMANDS, LookupError, resolve};
 use codis_testbed::Value;
 
 /// Asserts that the proxy refuses the call with the server's error text, if it refuses it at all.

@@ -3,7 +3,7 @@
 use crate::facts::{self, Fact};
 use crate::generate::generate;
 use crate::redis::Redis;
-use codis_proxy::command::{CommandId, SERVERS, lookup_full_name};
+use codis_dataplane::command::{CommandId, SERVERS, lookup_full_name};
 use codis_testbed::Value;
 use std::path::Path;
 
@@ -19,8 +19,14 @@ fn the_checked_in_files_are_what_the_generator_makes_of_running_servers() {
     let read = |path: &str| std::fs::read(root.join(path)).expect("a checked-in file");
     let made = generate(SERVERS, facts).expect("all is classified");
 
-    assert!(read("src/command/table.rs") == made.table.as_bytes(), "table.rs is stale: {HOW}");
-    assert!(read("src/command/commands.resp") == made.entries, "commands.resp is stale: {HOW}");
+    assert!(
+        read("dataplane/src/command/table.rs") == made.table.as_bytes(),
+        "table.rs is stale: {HOW}"
+    );
+    assert!(
+        read("dataplane/src/command/commands.resp") == made.entries,
+        "commands.resp is stale: {HOW}"
+    );
     assert!(
         read("../docs/reference/commands.md") == made.page.as_bytes(),
         "commands.md is stale: {HOW}"
@@ -37,7 +43,7 @@ fn facts_of_the_servers() -> Option<Vec<Fact>> {
 
 /// The facts in the checked-in file.
 fn checked_in() -> Vec<Fact> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/command/commands.resp");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("dataplane/src/command/commands.resp");
     facts::checked_in(&std::fs::read(path).expect("a checked-in file")).expect("whole entries")
 }
 
@@ -46,8 +52,14 @@ fn the_page_and_the_table_say_what_the_classes_say() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |path: &str| std::fs::read(root.join(path)).expect("a checked-in file");
     let made = generate(SERVERS, checked_in()).expect("all is classified");
-    assert!(read("src/command/commands.resp") == made.entries, "commands.resp is stale: {HOW}");
-    assert!(read("src/command/table.rs") == made.table.as_bytes(), "table.rs is stale: {HOW}");
+    assert!(
+        read("dataplane/src/command/commands.resp") == made.entries,
+        "commands.resp is stale: {HOW}"
+    );
+    assert!(
+        read("dataplane/src/command/table.rs") == made.table.as_bytes(),
+        "table.rs is stale: {HOW}"
+    );
     assert!(
         read("../docs/reference/commands.md") == made.page.as_bytes(),
         "commands.md is stale: {HOW}"

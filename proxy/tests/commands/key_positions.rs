@@ -3,10 +3,10 @@
 
 use crate::Call;
 use crate::redis::Redis;
-use codis_proxy::command::{
+use codis_dataplane::command::{
     COMMANDS, Command, KeysError, Local, Route, ids, keys, refusal, reply, resolve,
 };
-use codis_proxy::resp::Protocol;
+use codis_dataplane::resp::Protocol;
 use codis_testbed::Value;
 use codis_testbed::sized;
 use std::collections::BTreeMap;

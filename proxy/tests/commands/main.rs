@@ -10,7 +10,7 @@ mod facts;
 mod files;
 #[path = "../../commands/generate.rs"]
 mod generate;
-#[path = "../../src/command/hash.rs"]
+#[path = "../../dataplane/src/command/hash.rs"]
 mod hash;
 mod key_positions;
 #[path = "../../commands/page.rs"]
@@ -18,7 +18,7 @@ mod page;
 mod redis;
 mod replies;
 
-use codis_proxy::resp::{Request, Span};
+use codis_dataplane::resp::{Request, Span};
 
 /// A request with its encoding.
 #[derive(Debug, Clone)]

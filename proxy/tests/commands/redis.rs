@@ -1,6 +1,6 @@
 //! Starts a `redis-server` for a test.
 
-use codis_proxy::resp::Protocol;
+use codis_dataplane::resp::Protocol;
 use codis_testbed::{Client, Value};
 use std::collections::BTreeSet;
 use std::process::{Child, Command, Stdio};

@@ -3,8 +3,8 @@
 
 use crate::Call;
 use crate::redis::Redis;
-use codis_proxy::command::{COMMANDS, Command, Local, Route, ids, reply, resolve};
-use codis_proxy::resp::Protocol;
+use codis_dataplane::command::{COMMANDS, Command, Local, Route, ids, reply, resolve};
+use codis_dataplane::resp::Protocol;
 use codis_testbed::Value;
 use std::collections::BTreeSet;
 

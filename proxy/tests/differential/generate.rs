@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use codis_proxy::command::{self, COMMANDS, CommandId, Pattern, Route, Sort, Splittable};
-use codis_proxy::resp::{Request, Span};
+use codis_dataplane::command::{self, COMMANDS, CommandId, Pattern, Route, Sort, Splittable};
+use codis_dataplane::resp::{Request, Span};
 use codis_proxy::slots::slot;
 use fastrand::Rng;
 

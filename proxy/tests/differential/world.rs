@@ -2,7 +2,7 @@
 
 use crate::compare::Comparison;
 use crate::generate::{Call, Generator};
-use codis_proxy::command::{REDIS_VERSION, SERVERS};
+use codis_dataplane::command::{REDIS_VERSION, SERVERS};
 use codis_testbed::{Client, Proxy, ProxyOptions, Redis, Value, encode};
 use fastrand::Rng;
 use std::collections::BTreeSet;

@@ -72,8 +72,13 @@ fn keys_of_different_servers_are_refused_where_one_server_must_see_them_all() {
     let keys = [Some(a.as_bytes()), Some(b.as_bytes())];
     let refusals = [(0, 1), (1, 0)].map(|(one, other)| {
         Value::Error(
-            codis_proxy::command::crossslot(&Default::default(), 0, [keys[one], keys[other]], None)
-                .into(),
+            codis_dataplane::command::crossslot(
+                &Default::default(),
+                0,
+                [keys[one], keys[other]],
+                None,
+            )
+            .into(),
         )
     });
     for line in [

@@ -28,7 +28,8 @@ class Selection(unittest.TestCase):
 
     def test_only_the_program_with_the_test_is_built(self):
         chosen = targets.matching(ALL, "engine::tests::")
-        self.assertEqual([(it.package, it.option()) for it in chosen], [("codis-proxy", "--lib")])
+        programs = [(it.package, it.option()) for it in chosen]
+        self.assertEqual(programs, [("codis-dataplane", "--lib")])
 
     def test_the_tests_that_the_profiles_name_exist(self):
         names = re.findall(r"test\(=?([\w:]+)\)", Path(".config/nextest.toml").read_text())

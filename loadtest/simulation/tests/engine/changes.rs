@@ -5,13 +5,13 @@
 
 use codis_conventions::fence::{Fence, secret_of};
 use codis_conventions::reserved::FENCE_KEY;
-use codis_proxy::config::ProxyConfig;
-use codis_proxy::engine::{Effect, Engine, Settings};
-use codis_proxy::ids::{BackendId, SessionId};
-use codis_proxy::resp::Request;
-use codis_proxy::resp::request::{Parsed, Progress, parse};
-use codis_proxy::slots::{SLOT_COUNT, slot};
-use codis_proxy::topology::{Group, GroupIndex, Process, Slot, SlotState, Tenure, Topology};
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::engine::{Effect, Engine, Settings};
+use codis_dataplane::ids::{BackendId, SessionId};
+use codis_dataplane::resp::Request;
+use codis_dataplane::resp::request::{Parsed, Progress, parse};
+use codis_dataplane::slots::{SLOT_COUNT, slot};
+use codis_dataplane::topology::{Group, GroupIndex, Process, Slot, SlotState, Tenure, Topology};
 use codis_testbed::{Seeds, Value, caught};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -5,9 +5,9 @@ use crate::pipe::Pipe;
 use crate::script::Made;
 use crate::script::{Ending, Expect, Script, Sheet};
 use crate::world::{Event, World};
-use codis_proxy::engine::Segment;
-use codis_proxy::ids::SessionId;
-use codis_proxy::resp::reply::{Scan, Scanner};
+use codis_dataplane::engine::Segment;
+use codis_dataplane::ids::SessionId;
+use codis_dataplane::resp::reply::{Scan, Scanner};
 use std::collections::VecDeque;
 
 /// A client connection, with the state of both ends.

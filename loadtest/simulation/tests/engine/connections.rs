@@ -4,9 +4,9 @@ use crate::ledger::Checked;
 use crate::plan::Bug;
 use crate::server::{Conn, Context, KeyName, Stage};
 use crate::world::{Event, World};
-use codis_proxy::ids::BackendId;
-use codis_proxy::net::Token;
-use codis_proxy::shard::User;
+use codis_dataplane::ids::BackendId;
+use codis_dataplane::net::Token;
+use codis_dataplane::shard::User;
 use codis_simulation::reply::invalidation;
 
 impl World {

@@ -6,11 +6,11 @@ use crate::ledger::Checked;
 use crate::plan::Bug;
 use crate::server::{Conn, Stage};
 use crate::world::{Event, Question, World};
-use codis_proxy::drive::{Drive, receive_directly};
-use codis_proxy::engine::Engine;
-use codis_proxy::ids::{BackendId, SessionId};
-use codis_proxy::net::Token;
-use codis_proxy::shard::User;
+use codis_dataplane::drive::{Drive, receive_directly};
+use codis_dataplane::engine::Engine;
+use codis_dataplane::ids::{BackendId, SessionId};
+use codis_dataplane::net::Token;
+use codis_dataplane::shard::User;
 
 /// The first token of clients' sockets. Smaller ones belong to server connections.
 const CLIENTS: Token = 1 << 30;

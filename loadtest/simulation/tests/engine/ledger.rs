@@ -5,8 +5,8 @@
 
 use crate::server::KeyName;
 use crate::transactions::Transaction;
-use codis_proxy::slots;
-use codis_proxy::topology::{SlotState, Topology};
+use codis_dataplane::slots;
+use codis_dataplane::topology::{SlotState, Topology};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 

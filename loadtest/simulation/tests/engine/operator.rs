@@ -1,7 +1,7 @@
 //! Creates topologies, and changes them.
 
-use codis_proxy::slots::{SLOT_COUNT, slot};
-use codis_proxy::topology::{Group, GroupIndex, Slot, SlotState, Topology, WriteAcks};
+use codis_dataplane::slots::{SLOT_COUNT, slot};
+use codis_dataplane::topology::{Group, GroupIndex, Slot, SlotState, Topology, WriteAcks};
 use std::sync::Arc;
 
 /// The operator's view of the cluster. Each topology is made from it.

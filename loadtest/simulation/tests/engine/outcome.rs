@@ -3,7 +3,7 @@
 use crate::ledger::Checked;
 use crate::script::Ending;
 use crate::world::{Node, World};
-use codis_proxy::clients::CutReason;
+use codis_dataplane::clients::CutReason;
 
 impl World {
     pub(crate) fn why_not_quiet(&self) -> Option<String> {

@@ -1,8 +1,8 @@
 //! The decisions that are derived from a seed before the run starts: sizes, limits and faults.
 
-use codis_proxy::config::ProxyConfig;
-use codis_proxy::engine::Settings;
-use codis_proxy::topology::WriteAcks;
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::engine::Settings;
+use codis_dataplane::topology::WriteAcks;
 
 /// A bug that is injected into the model, to see that the checks detect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,10 +12,10 @@ use crate::plan::{Bug, Mode, Plan};
 use crate::script::Script;
 use crate::server::{Conn, Server, Store};
 use crate::waits::Waits;
-use codis_proxy::drive::Drive;
-use codis_proxy::engine::Engine;
-use codis_proxy::ids::{BackendId, SessionId, fuse};
-use codis_proxy::shard::{Connections, Fault, Guarded};
+use codis_dataplane::drive::Drive;
+use codis_dataplane::engine::Engine;
+use codis_dataplane::ids::{BackendId, SessionId, fuse};
+use codis_dataplane::shard::{Connections, Fault, Guarded};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -257,7 +257,7 @@ impl World {
     fn live(&mut self) -> Checked {
         self.ledger
             .topologies
-            .push(std::sync::Arc::new(codis_proxy::topology::Topology::offline()));
+            .push(std::sync::Arc::new(codis_dataplane::topology::Topology::offline()));
         self.publish();
         for client in 0..self.clients.len() {
             let spread = if self.plan.calm { 0 } else { self.plan.chaos_us / 4 };
@@ -492,7 +492,10 @@ impl World {
         self.install_on_all_shards(topology);
     }
 
-    fn install_on_all_shards(&mut self, topology: std::sync::Arc<codis_proxy::topology::Topology>) {
+    fn install_on_all_shards(
+        &mut self,
+        topology: std::sync::Arc<codis_dataplane::topology::Topology>,
+    ) {
         let epoch = topology.epoch as usize;
         assert_eq!(self.ledger.topologies.len(), epoch, "epochs follow each other");
         self.ledger.topologies.push(topology);

@@ -3,7 +3,7 @@
 
 use crate::history::History;
 use crate::world::Bug;
-use codis_proxy::ids::BackendId;
+use codis_dataplane::ids::BackendId;
 use codis_simulation::commands::{self, Call};
 use codis_simulation::data::{Data, Value};
 use codis_simulation::reply::{Reply, Request, invalidation, parse_request, request};

@@ -1,14 +1,14 @@
 //! One run: two engines with a model of their driver, two servers, clients, and faults.
 
 use crate::server::{Conn, Servers};
-use codis_proxy::config::ProxyConfig;
-use codis_proxy::drive::Drive;
-use codis_proxy::engine::{Engine, HotKeySettings, Settings};
-use codis_proxy::ids::{BackendId, SessionId};
-use codis_proxy::resp::reply::{Scan, Scanner};
-use codis_proxy::resp::write;
-use codis_proxy::slots::{SLOT_COUNT, slot};
-use codis_proxy::topology::{Group, GroupIndex, Slot, SlotState, Topology, WriteAcks};
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::drive::Drive;
+use codis_dataplane::engine::{Engine, HotKeySettings, Settings};
+use codis_dataplane::ids::{BackendId, SessionId};
+use codis_dataplane::resp::reply::{Scan, Scanner};
+use codis_dataplane::resp::write;
+use codis_dataplane::slots::{SLOT_COUNT, slot};
+use codis_dataplane::topology::{Group, GroupIndex, Slot, SlotState, Topology, WriteAcks};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use crate::plan::{Key, Plan, Speaks};
 use crate::readers::Reader;
 use crate::walks::Walk;
 use crate::world::{Event, World};
-use codis_proxy::ids::SessionId;
+use codis_dataplane::ids::SessionId;
 use codis_simulation::data::DbKey;
 use codis_simulation::reply::{Reply, encode, request};
 use std::collections::VecDeque;

@@ -2,8 +2,8 @@
 
 use crate::plan::Bug;
 use crate::world::{Event, World};
+use codis_dataplane::topology::{Topology, from_group};
 use codis_proto::meta::v1 as pb;
-use codis_proxy::topology::{Topology, from_group};
 use codis_simulation::data::DbKey;
 use codis_state::placement::Placement;
 use codis_state::{State, VERSION};

@@ -2,8 +2,8 @@
 
 use crate::plan::{Key, Trouble};
 use crate::world::{Event, World};
+use codis_dataplane::slots;
 use codis_proto::meta::v1 as pb;
-use codis_proxy::slots;
 use codis_simulation::data::Value;
 use pb::command::Change;
 

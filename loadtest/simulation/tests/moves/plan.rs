@@ -1,7 +1,7 @@
 //! The decisions that are derived from a seed before the run starts.
 
-use codis_proxy::config::ProxyConfig;
-use codis_proxy::engine::Settings;
+use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::engine::Settings;
 use codis_simulation::data::DbKey;
 
 /// A rule of the protocol that the model breaks on purpose, to see that the checks detect it.

@@ -234,12 +234,6 @@ fn text(addresses: &Addresses, admin: &Path) -> String {
     out
 }
 
-/// The programs are built together, so this one's profile is that of the proxy.
-const UNOPTIMISED: &str = "
-  This build is unoptimised, so redis-benchmark does not show the proxy's speed.
-  For the fast one, stop this cluster and run: make run PROFILE=release
-";
-
 fn what_to_try(port: &str, pages: &str, addresses: &Addresses, admin: &Path) -> String {
     let (members, admin) = (addresses.members.join(","), admin.display());
     let last = addresses.groups.len();
@@ -253,7 +247,6 @@ fn what_to_try(port: &str, pages: &str, addresses: &Addresses, admin: &Path) -> 
             port_of(&group.servers[0])
         )
     });
-    let unoptimised = if cfg!(debug_assertions) { UNOPTIMISED } else { "" };
     format!(
         "
 Things to try in another terminal:
@@ -262,7 +255,7 @@ Things to try in another terminal:
   redis-cli -p {port} SLOWLOG GET
   redis-benchmark -p {port} -q -t get,set -P 16 -r 100000
   curl http://{pages}/metrics
-{unoptimised}
+
   export CODIS_META={members}
   {admin} status
   {admin} group list

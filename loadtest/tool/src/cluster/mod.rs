@@ -125,7 +125,7 @@ impl Cluster {
     /// # Errors
     /// Something does not start. Everything started so far has been stopped.
     pub fn start(options: &ClusterOptions) -> Result<Self, ClusterError> {
-        options.programs.check()?;
+        options.programs.check(options.members)?;
         let folder = Folder::make(options.folder.as_deref(), options.keep)?;
         let (programs, servers_each) = (options.programs.clone(), 1 + options.replicas);
         let start = |number| launch_server(options, &folder, number);

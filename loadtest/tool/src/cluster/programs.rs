@@ -30,9 +30,10 @@ impl Programs {
         }
     }
 
-    /// Checks that all programs exist.
-    pub(super) fn check(&self) -> Result<(), ClusterError> {
-        for program in [&self.proxy, &self.meta, &self.admin] {
+    /// Checks that the programs of a cluster with this many members of its own exist.
+    pub(super) fn check(&self, members: usize) -> Result<(), ClusterError> {
+        let meta = (members > 0).then_some(&self.meta);
+        for program in [&self.proxy, &self.admin].into_iter().chain(meta) {
             if !program.is_file() {
                 return Err(ClusterError(format!(
                     "{} is missing: build it with `cargo build --workspace --bins`, or name its \

@@ -16,12 +16,10 @@ pub(crate) mod flags;
 mod mapped;
 mod publish;
 mod sentinels;
-mod setting;
 mod settled;
 mod shapes;
 mod topom;
 
 pub(crate) use changes::add_proxy;
 pub(crate) use publish::publish;
-pub use setting::HttpCompat;
 pub(crate) use topom::routes;

@@ -1,5 +1,6 @@
 //! Runs a member from its configuration.
 
+use futures_util::future::BoxFuture;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -19,7 +20,18 @@ pub async fn run(
     ready: impl FnOnce(SocketAddr) + Send,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), String> {
-    run_plan(Plan::of(&config)?, |begun| ready(begun.address), shutdown).await
+    run_boxed(config, Box::new(ready), Box::pin(shutdown)).await
+}
+
+/// Without this step, each program would compile the whole future of a member again.
+fn run_boxed<'a>(
+    config: MetaConfig,
+    ready: Box<dyn FnOnce(SocketAddr) + Send + 'a>,
+    shutdown: BoxFuture<'a, ()>,
+) -> BoxFuture<'a, Result<(), String>> {
+    Box::pin(
+        async move { run_plan(Plan::of(&config)?, |begun| ready(begun.address), shutdown).await },
+    )
 }
 
 impl Plan {

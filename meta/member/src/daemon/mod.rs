@@ -34,8 +34,9 @@ use codis_raft::{DiskStore, Identity};
 use founding::{Beginning, Founders};
 use port::Port;
 
+pub use crate::config::Times;
 pub use configured::run;
-pub use plan::{Plan, Times};
+pub use plan::Plan;
 
 /// How long a leader that shuts down may take to choose another member, and then waits for that
 /// member to take over.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use codis_service::config::Secret;
 
-use crate::config::HttpCompat;
+use crate::config::{HttpCompat, Times};
 use crate::coordinator::Coordinator;
 use crate::server::Tls;
 use codis_client::Dialer;
@@ -56,24 +56,6 @@ pub struct Plan {
     pub servers: Dialer,
     /// The address for DNS queries and the domain, if this member answers any.
     pub dns: Option<(String, String)>,
-}
-
-/// The times of a member, counted in ticks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Times {
-    /// How long a tick is.
-    pub tick: Duration,
-    /// Ticks between heartbeats.
-    pub heartbeat: usize,
-    /// Ticks without a heartbeat after which a member starts an election; up to twice as many, at
-    /// random.
-    pub election: usize,
-}
-
-impl Default for Times {
-    fn default() -> Self {
-        Self { tick: Duration::from_millis(100), heartbeat: 2, election: 10 }
-    }
 }
 
 impl Plan {

@@ -1,7 +1,7 @@
 //! Merges a list of slots from an operator into the current topology.
 
 use crate::slots::SLOT_COUNT;
-use crate::topology::{Group, GroupIndex, Slot, SlotState, Topology};
+use codis_dataplane::topology::{Group, GroupIndex, Slot, SlotState, Topology};
 use serde::Deserialize;
 
 /// The only field that the merge itself needs: the slot's number.
@@ -65,7 +65,7 @@ fn group_index(groups: &mut Vec<Group>, group: &Group, given: bool) -> GroupInde
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::topology::Address;
+    use codis_dataplane::topology::Address;
 
     fn state_of(topology: &Topology, slot: usize) -> (String, u32) {
         let SlotState::Stable(group) = topology.slots[slot].state else {

@@ -6,8 +6,8 @@ pub(crate) use merge::merge;
 
 use crate::address::{check_server, plain};
 use crate::slots::SLOT_COUNT;
-use crate::topology::{Address, Group, GroupIndex, Slot, SlotState, Topology};
 use codis_conventions::identity::GROUP_ID_MAX;
+use codis_dataplane::topology::{Address, Group, GroupIndex, Slot, SlotState, Topology};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! Tests reports to receivers on real sockets.
 
 use super::backoff;
-use crate::config::ProxyConfig;
 use crate::control::testing::{Manner, Running, fixture_with};
+use codis_dataplane::config::ProxyConfig;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -4,19 +4,19 @@
 //! the topology, the reasons in the code, and five clients per overloaded server. No label contains
 //! anything that a client sends.
 //!
-//! Most metrics are rows of [`crate::stats`]. Those here are not plain sums over connections.
+//! Most metrics are rows of [`codis_dataplane::stats`]. Those here are not plain sums over connections.
 
 use super::super::deprecated;
 use super::super::state::{Snapshot, State};
 use super::super::totals::{STATES, shard_ops};
 use super::super::{CODIS_VERSION, REDIS_COMPATIBLE_VERSION};
-use crate::stats::{
+use axum::extract;
+use axum::response::{IntoResponse, Response};
+use codis_dataplane::stats::{
     BackendMetrics, CommandStats, HISTOGRAM_BUCKETS, Histogram, Kind, Metric, PubsubStats,
     ShardMetrics, ShardStats,
 };
-use crate::topology::SlotState;
-use axum::extract;
-use axum::response::{IntoResponse, Response};
+use codis_dataplane::topology::SlotState;
 use codis_member::load;
 use codis_proto::link::v1::Overload;
 use codis_service::exposition::{Labels, Page};

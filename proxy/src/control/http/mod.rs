@@ -16,14 +16,15 @@ mod tests;
 
 pub(crate) use health::{is_healthy, is_healthy_in, unreached_masters};
 
+use super::proxy_protocol::skip_header;
 use super::state::State;
-use crate::balancers::{Network, skip_header};
 use crate::compat::api;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::middleware::from_fn_with_state;
 use axum::response::{Redirect, Response};
 use axum::routing::get;
+use codis_dataplane::balancers::Network;
 use codis_service::pages::{Pages, json};
 use codis_service::unauthenticated::Acceptor;
 use hyper::server::conn::http1;

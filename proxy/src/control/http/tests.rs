@@ -4,7 +4,7 @@ use super::super::testing::{Fixture, Manner, Running, Seen, fixture};
 use super::super::{Exit, Signal};
 use super::{CONNECTIONS_MAX, Server};
 use crate::logging::Level;
-use crate::messages::ControlMessage;
+use codis_dataplane::messages::ControlMessage;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

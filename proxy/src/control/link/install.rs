@@ -3,7 +3,7 @@
 
 use super::{Received, Status};
 use crate::control::state::State;
-use crate::messages::ShardMessage;
+use codis_dataplane::messages::ShardMessage;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

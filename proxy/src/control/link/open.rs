@@ -1,8 +1,8 @@
 //! Opens a stream: connection, registration, welcome, first topology.
 
 use super::failure::{Failure, with_sources};
-use crate::config::ProxyConfig;
 use bytes::Bytes;
+use codis_dataplane::config::ProxyConfig;
 use codis_member::auth::Token;
 use codis_proto::link::v1 as wire;
 use codis_proto::meta::v1 as pb;

@@ -2,7 +2,7 @@
 
 use crate::control::reload;
 use crate::control::state::State;
-use crate::messages::ShardMessage;
+use codis_dataplane::messages::ShardMessage;
 use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::link::v1 as wire;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The registration that a proxy sends to the group.
 
 use super::super::facts::Facts;
-use crate::config::ProxyConfig;
+use codis_dataplane::config::ProxyConfig;
 use codis_proto::meta::v1 as pb;
 use codis_state::limits::{PROTOCOL, TEXT_BYTES_MAX};
 

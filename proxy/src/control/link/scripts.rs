@@ -2,7 +2,7 @@
 
 use super::super::state::State;
 use super::{Link, Shared};
-use crate::messages::ShardMessage;
+use codis_dataplane::messages::ShardMessage;
 use codis_proto::link::v1 as wire;
 use codis_state::scripts::{Library, News, OWN, Peer};
 use parking_lot::Mutex;

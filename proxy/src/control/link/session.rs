@@ -8,7 +8,7 @@ use super::open::{Opened, decode, message, next};
 use super::scripts::Exchange;
 use super::{Received, Registration, Shared};
 use crate::persisted::DataDir;
-use crate::topology::from_group;
+use codis_dataplane::topology::from_group;
 use codis_proto::link::v1 as wire;
 use codis_proto::meta::v1 as pb;
 use codis_state::delta;

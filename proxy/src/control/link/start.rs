@@ -2,7 +2,7 @@
 
 use super::super::{Signal, Signals};
 use super::{Link, refused};
-use crate::topology::{Topology, from_group};
+use codis_dataplane::topology::{Topology, from_group};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::sleep;

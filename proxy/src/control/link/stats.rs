@@ -1,12 +1,12 @@
 //! The counters that are sent to the group every second.
 
 use super::Shared;
-use crate::clients::SlowEntry;
 use crate::compat::api::Stats;
 use crate::control::http;
 use crate::control::state::State;
 use crate::control::totals::{Totals, shard_ops};
-use crate::stats::{CommandStats, Histogram, MasterSilence, ShardStats};
+use codis_dataplane::clients::SlowEntry;
+use codis_dataplane::stats::{CommandStats, Histogram, MasterSilence, ShardStats};
 use codis_member::load;
 use codis_proto::link::v1 as wire;
 use codis_state::placement;

@@ -2,9 +2,9 @@
 
 use super::super::state::State;
 use super::{Refusal, integer, is, reply, text};
-use crate::clients::{ClientInfo, KillFilter, line, named_address};
-use crate::resp::Protocol;
-use crate::users::Users;
+use codis_dataplane::clients::{ClientInfo, KillFilter, line, named_address};
+use codis_dataplane::resp::Protocol;
+use codis_dataplane::users::Users;
 
 /// `CLIENT LIST [TYPE type | ID id ...]`
 pub(super) async fn list(

@@ -5,10 +5,10 @@
 use super::super::state::State;
 use super::server_settings::{self, Shown};
 use super::{Refusal, is, reply, text};
-use crate::command::glob_matches;
-use crate::config::{ByteSize, FILE_ONLY, MemoryLimit, Period, ProxyConfig, SetError};
 use crate::descriptors;
-use crate::resp::{Protocol, write};
+use codis_dataplane::command::glob_matches;
+use codis_dataplane::config::{ByteSize, FILE_ONLY, MemoryLimit, Period, ProxyConfig, SetError};
+use codis_dataplane::resp::{Protocol, write};
 use codis_service::tls::TlsError;
 use std::collections::HashSet;
 

@@ -5,11 +5,11 @@ use super::super::facts::CODIS_VERSION;
 use super::super::state::{Snapshot, State};
 use super::super::totals::{STATES, percentile_us};
 use super::{Refusal, is, reply};
-use crate::clients::CutReason;
-use crate::figures::{human, reported_version};
 use crate::slots::SLOT_COUNT;
-use crate::stats::{CommandStats, Metric, PubsubStats, ShardMetrics};
-use crate::topology::SlotState;
+use codis_dataplane::clients::CutReason;
+use codis_dataplane::figures::{human, reported_version};
+use codis_dataplane::stats::{CommandStats, Metric, PubsubStats, ShardMetrics};
+use codis_dataplane::topology::SlotState;
 use codis_service::process::Process;
 use std::fmt::{Display, Write};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ static SECTIONS: &[Section] = &[
 pub(super) async fn info(
     state: &Arc<State>,
     names: &[Vec<u8>],
-    protocol: crate::resp::Protocol,
+    protocol: codis_dataplane::resp::Protocol,
 ) -> Result<Vec<u8>, Refusal> {
     let snapshot = state.snapshot().await;
     if let Some(&missing) = snapshot.missing.first() {

@@ -2,8 +2,8 @@
 
 use super::super::state::State;
 use super::{Refusal, is};
-use crate::resp::{Protocol, write};
-use crate::stats::{CommandStats, Histogram};
+use codis_dataplane::resp::{Protocol, write};
+use codis_dataplane::stats::{CommandStats, Histogram};
 use std::collections::BTreeMap;
 
 /// `LATENCY HISTOGRAM [command ...]`

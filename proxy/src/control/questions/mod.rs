@@ -16,8 +16,8 @@ mod tests;
 
 use super::shards::Missing;
 use super::state::State;
-use crate::messages::Question;
-use crate::resp::Protocol;
+use codis_dataplane::messages::Question;
+use codis_dataplane::resp::Protocol;
 use std::sync::Arc;
 
 /// The error line of a command that is refused, with its code.
@@ -86,7 +86,7 @@ pub(super) async fn answer(
 
 /// The reply to INFO as a node of a Redis Cluster gives it.
 fn in_cluster_mode(info: &[u8], protocol: Protocol) -> Vec<u8> {
-    let info = text(crate::resp::read::text(info).unwrap_or_default())
+    let info = text(codis_dataplane::resp::read::text(info).unwrap_or_default())
         .replace("\nredis_mode:standalone\r", "\nredis_mode:cluster\r")
         .replace("\ncluster_enabled:0\r", "\ncluster_enabled:1\r");
     reply::verbatim(&info, protocol)

@@ -1,6 +1,6 @@
 //! Writes replies.
 
-use crate::resp::{Protocol, write};
+use codis_dataplane::resp::{Protocol, write};
 
 /// `+OK`
 pub(super) fn ok() -> Vec<u8> {

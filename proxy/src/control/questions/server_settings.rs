@@ -3,8 +3,8 @@
 use super::super::state::State;
 use super::config::{failed, unknown};
 use super::{Refusal, text};
-use crate::resp::read;
-use crate::topology::Address;
+use codis_dataplane::resp::read;
+use codis_dataplane::topology::Address;
 use codis_state::server_settings::HARMLESS;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,9 +2,9 @@
 
 use super::super::state::State;
 use super::{Refusal, integer, reply};
-use crate::clients::SlowEntry;
-use crate::messages::ShardMessage;
-use crate::resp::write;
+use codis_dataplane::clients::SlowEntry;
+use codis_dataplane::messages::ShardMessage;
+use codis_dataplane::resp::write;
 
 /// How many entries `SLOWLOG GET` returns by default.
 const COUNT_DEFAULT: usize = 10;

@@ -2,8 +2,8 @@
 
 use super::{Refusal, is, reply};
 use crate::control::state::State;
-use crate::messages::{Census, ShardMessage};
-use crate::resp::write;
+use codis_dataplane::messages::{Census, ShardMessage};
+use codis_dataplane::resp::write;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

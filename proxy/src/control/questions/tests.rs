@@ -3,8 +3,8 @@
 use super::super::Source;
 use super::super::testing::{Fixture, Manner, Seen, fixture};
 use super::answer;
-use crate::messages::Question;
-use crate::resp::Protocol;
+use codis_dataplane::messages::Question;
+use codis_dataplane::resp::Protocol;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -287,7 +287,7 @@ async fn config_rewrite_keeps_the_users_of_a_file_that_was_not_reloaded() {
     std::fs::write(&file, text).expect("written");
     let mut fixture = fixture(&[Manner::Answers]);
     let path = file.clone();
-    let read = move || crate::config::load(&path).map_err(|error| error.to_string());
+    let read = move || codis_dataplane::config::load(&path).map_err(|error| error.to_string());
     fixture.control.source = Source::new(Some(file.clone()), read);
     assert_eq!(reply_of(fixture, Question::ConfigRewrite, "CONFIG REWRITE").await, "+OK\r\n");
     let rewritten = std::fs::read_to_string(&file).expect("read");

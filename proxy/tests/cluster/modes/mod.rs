@@ -6,7 +6,7 @@ mod original_cluster;
 mod original_sentinel;
 
 use crate::bed::Bed;
-use codis_proxy::cluster_slots::Share;
+use codis_dataplane::cluster_slots::Share;
 use codis_testbed::{Client, Orphan, Proxy, ProxyOptions, Value, eventually, free_port};
 
 /// A proxy that is told to stop then serves until the test ends.

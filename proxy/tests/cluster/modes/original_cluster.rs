@@ -1,7 +1,7 @@
 //! Sends the same requests to a real Redis Cluster and to proxies, while nodes join and leave.
 
 use super::{LONG_DRAIN, Node, connect, is_in_table, join, leave, owner, scan, start};
-use codis_proxy::cluster_slots::Share;
+use codis_dataplane::cluster_slots::Share;
 use codis_testbed::{Client, Redis, RedisOptions, Value, eventually, free_port, sized};
 
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";

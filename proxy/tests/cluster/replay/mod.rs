@@ -4,7 +4,7 @@
 mod view;
 
 use crate::bed::Bed;
-use codis_proxy::command::{COMMANDS, Flags, Route};
+use codis_dataplane::command::{COMMANDS, Flags, Route};
 use codis_testbed::{Client, Redis, RedisOptions, Value, converges, eventually};
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -14,7 +14,7 @@ pub(crate) mod tracking;
 pub(crate) mod waits;
 pub(crate) mod wires;
 
-use codis_proxy::ids::BackendId;
+use codis_dataplane::ids::BackendId;
 use codis_simulation::data::{Data, DbKey};
 use codis_simulation::reply::{Reply, Request};
 use std::collections::{BTreeMap, VecDeque};

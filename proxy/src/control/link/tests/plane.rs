@@ -5,7 +5,7 @@ use super::super::*;
 use super::nobody;
 use crate::control::testing::{Manner, Running, Seen, fixture};
 use crate::control::{Exit, Signal};
-use crate::messages::{Ask, ControlMessage, Question};
+use codis_dataplane::messages::{Ask, ControlMessage, Question};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::Status as Rpc;
@@ -117,10 +117,10 @@ async fn operators_see_the_state_of_the_link_and_cannot_bypass_the_group_with_fi
     assert!(refused.starts_with("HTTP/1.1 800 "), "{refused}");
     assert!(refused.contains("this proxy follows a metadata group"), "{refused}");
 
-    let session = crate::ids::Id::from_bits(1 << 32).expect("a name");
+    let session = codis_dataplane::ids::Id::from_bits(1 << 32).expect("a name");
     let (shard, client, sequence) = (0, 1, 9);
     let (question, args) = (Question::Info, vec![b"INFO".to_vec(), b"meta".to_vec()]);
-    let protocol = crate::resp::Protocol::Resp2;
+    let protocol = codis_dataplane::resp::Protocol::Resp2;
     running.say(ControlMessage::Ask(Ask {
         shard,
         session,

@@ -3,10 +3,10 @@
 use super::super::testing::*;
 use super::super::*;
 use super::nobody;
-use crate::config::Embedded;
 use crate::control::Signal;
 use crate::control::aside::Aside;
-use crate::topology::SlotState;
+use codis_dataplane::config::Embedded;
+use codis_dataplane::topology::SlotState;
 use std::future::pending;
 use tokio::sync::mpsc;
 use tonic::Status as Rpc;

@@ -15,9 +15,15 @@ async fn a_proxy_registers_and_takes_the_topology_and_every_change() {
     assert_eq!(register.token, proxy.dir.token());
     assert_eq!((register.product.as_str(), register.shards), ("codis-demo", 2));
     assert_eq!((register.epoch, register.cluster), (0, 0), "it has no topology yet");
-    assert_eq!(proxy.receives(3).await.slots[1].state, crate::topology::SlotState::Offline);
+    assert_eq!(
+        proxy.receives(3).await.slots[1].state,
+        codis_dataplane::topology::SlotState::Offline
+    );
     stream.change(&topology(3, 1), &topology(4, 2)).await;
-    assert_ne!(proxy.receives(4).await.slots[1].state, crate::topology::SlotState::Offline);
+    assert_ne!(
+        proxy.receives(4).await.slots[1].state,
+        codis_dataplane::topology::SlotState::Offline
+    );
     let status = proxy.status(|status| status.epoch == 4).await;
     assert!(status.connected && status.leader == member.address, "{status:?}");
 }
