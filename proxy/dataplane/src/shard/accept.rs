@@ -3,12 +3,12 @@
 //! are few connections.)
 
 use super::mailbox::ShardSender;
-use super::{Shard, User, options};
+use super::options::{self, ClientOptions, Probes};
+use super::{Shard, User};
 use crate::balancers::{Header, Network};
-use crate::clients::{CutReason, Entrance, canonical};
+use crate::clients::{CutReason, Entrance};
 use crate::config::ProxyConfig;
-use crate::messages::ShardGone;
-use crate::messages::{Accepted, Arrival, ControlMessage, ShardMessage};
+use crate::messages::{Accepted, Arrival, ControlMessage, ShardGone, ShardMessage};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,6 +26,7 @@ pub struct Acceptor {
     listeners: Vec<OwnedFd>,
     /// What the clients of each listener get.
     entrances: Vec<Entrance>,
+    options: Vec<ClientOptions>,
     shards: Vec<ShardSender>,
     /// The shards that have not been woken for their new connections yet.
     to_wake: Vec<usize>,
@@ -50,10 +51,13 @@ impl Acceptor {
         shards: Vec<ShardSender>,
         config: &ProxyConfig,
     ) -> Self {
-        let (listeners, entrances) = listeners.into_iter().unzip();
+        let (listeners, entrances): (Vec<_>, _) = listeners.into_iter().unzip();
+        let options =
+            listeners.iter().map(|it| ClientOptions::new(it, Probes::of(config))).collect();
         let mut acceptor = Self {
             listeners,
             entrances,
+            options,
             shards,
             to_wake: Vec::new(),
             next_client: 1,
@@ -111,7 +115,7 @@ impl Acceptor {
         if self.balancers.is_empty() {
             return None;
         }
-        let peer = canonical(socket2::SockRef::from(socket).peer_addr().ok()?.as_socket()?);
+        let peer = options::peer_address(socket)?;
         self.balancers.iter().any(|network| network.contains(peer.ip())).then_some(peer)
     }
 
@@ -141,12 +145,11 @@ impl Shard {
         if !acceptor.admits(&socket, entrance, &self.loads) {
             return;
         }
+        acceptor.options[listener as usize].apply(&socket, self.probes);
         let Some(balancer) = acceptor.balancer_of(&socket) else {
             return self.place(socket, entrance, None);
         };
         acceptor.headers_pending += 1;
-        // The header may come much later, and the client may vanish before.
-        options::prepare_client(&socket, self.probes);
         let entrance = Entrance { is_balanced: true, ..entrance };
         self.tell(ControlMessage::ReadHeader(Arrival { balancer, entrance }, socket));
     }
@@ -193,7 +196,7 @@ impl Shard {
     }
 
     pub(super) fn add_client(&mut self, Accepted { socket, client, entrance, named }: Accepted) {
-        let peer = named.or(options::prepare_client(&socket, self.probes));
+        let peer = named.or_else(|| options::peer_address(&socket));
         let opened = self.engine.run(None, |engine| engine.on_client_enter(client, peer, entrance));
         let Some(session) = opened else {
             self.loads[self.number].fetch_sub(1, Ordering::Relaxed);

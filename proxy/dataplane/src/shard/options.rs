@@ -75,13 +75,62 @@ pub(super) fn socket(address: &SockAddr, probes: Probes) -> io::Result<OwnedFd> 
     Ok(socket.into())
 }
 
-/// Configures an accepted socket and returns the client's address.
-pub(super) fn prepare_client(socket: &OwnedFd, probes: Probes) -> Option<SocketAddr> {
-    let socket = SockRef::from(socket);
-    let peer = socket.peer_addr().ok().and_then(|peer| peer.as_socket())?;
-    let keepalive = |idle| TcpKeepalive::new().with_time(idle).with_interval(idle);
-    tune(socket, probes.client_idle.map(keepalive));
-    Some(canonical(peer))
+/// Gives the connections of a listener their TCP options. Linux copies those of the listener, which
+/// saves four system calls per connection.
+#[derive(Debug)]
+pub(super) struct ClientOptions {
+    is_tcp: bool,
+    /// The listener's keepalive time.
+    idle: Option<Duration>,
+    /// A connection had the listener's options. Those that were queued before them do not, and some
+    /// systems do not copy them.
+    are_inherited: bool,
+}
+
+impl ClientOptions {
+    /// Sets the options of a listener.
+    pub(super) fn new(listener: &OwnedFd, probes: Probes) -> Self {
+        let is_tcp = local_address(listener).is_some();
+        if is_tcp {
+            tune_client(SockRef::from(listener), probes.client_idle);
+        }
+        Self { is_tcp, idle: probes.client_idle, are_inherited: false }
+    }
+
+    /// Makes sure that the listener's next connection has the options that apply now.
+    pub(super) fn apply(&mut self, socket: &OwnedFd, probes: Probes) {
+        let (socket, idle) = (SockRef::from(socket), probes.client_idle);
+        if !self.is_tcp {
+            return;
+        }
+        self.are_inherited = self.are_inherited || has_client_options(&socket, self.idle);
+        if !self.are_inherited || idle != self.idle {
+            tune_client(socket, idle);
+        }
+    }
+}
+
+fn has_client_options(socket: &Socket, idle: Option<Duration>) -> bool {
+    let has_time = |idle: Duration| {
+        socket.tcp_keepalive_time().is_ok_and(|time| time.as_secs() == idle.as_secs())
+    };
+    socket.tcp_nodelay().unwrap_or(false)
+        && socket.keepalive().is_ok_and(|is_on| is_on == idle.is_some())
+        && idle.is_none_or(has_time)
+}
+
+fn tune_client(socket: SockRef<'_>, idle: Option<Duration>) {
+    if idle.is_none()
+        && let Err(error) = socket.set_keepalive(false)
+    {
+        tracing::debug!(%error, "cannot set a socket's options");
+    }
+    tune(socket, idle.map(|idle| TcpKeepalive::new().with_time(idle).with_interval(idle)));
+}
+
+/// The address of a TCP socket's peer.
+pub(super) fn peer_address(socket: &OwnedFd) -> Option<SocketAddr> {
+    SockRef::from(socket).peer_addr().ok()?.as_socket().map(canonical)
 }
 
 /// Sets TCP_NODELAY, and keepalive as configured. A connection without them still works.
@@ -133,6 +182,30 @@ mod tests {
         while ours.send(&[0; 1 << 16]).is_ok() {}
         let limit = Duration::from_millis(1);
         assert!(!crate::net::uring::is_unacknowledged(&ours.into(), limit));
+    }
+
+    #[test]
+    fn a_client_has_its_options_whenever_it_has_connected() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
+        let connect = || std::net::TcpStream::connect(listener.local_addr().expect("it is bound"));
+        let probes = |idle_s: Option<u64>| Probes {
+            client_idle: idle_s.map(Duration::from_secs),
+            ..Probes::default()
+        };
+        let mut clients = vec![connect(), connect()];
+        let copy = listener.try_clone().expect("a descriptor is free").into();
+        let mut options = ClientOptions::new(&copy, probes(Some(75)));
+        for (place, idle_s) in
+            [Some(75), Some(75), Some(75), Some(75), Some(9), None].iter().enumerate()
+        {
+            clients.push(connect());
+            let socket = listener.accept().expect("it has connected").0.into();
+            options.apply(&socket, probes(*idle_s));
+            let socket = Socket::from(socket);
+            let time = socket.keepalive().expect("a socket").then(|| socket.tcp_keepalive_time());
+            assert_eq!(time.map(|it| it.expect("a socket").as_secs()), *idle_s, "client {place}");
+            assert!(socket.tcp_nodelay().expect("a socket"), "client {place}");
+        }
     }
 
     #[test]
