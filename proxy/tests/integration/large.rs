@@ -101,18 +101,24 @@ fn a_large_write_that_arrives_slowly_or_in_part_holds_nobody_up_and_runs_only_wh
 
 /// Makes `SO_PEEK_OFF` succeed without an effect, as in gVisor, for this thread and its children.
 fn ignore_peek_offsets() {
-    use seccompiler::{SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition};
+    use seccompiler::{SeccompCmpArgLen, SeccompCmpOp, SeccompCondition};
     let is = |(argument, value): (u8, i32)| {
         SeccompCondition::new(argument, SeccompCmpArgLen::Dword, SeccompCmpOp::Eq, value as u64)
     };
     let conditions = [(1, libc::SOL_SOCKET), (2, libc::SO_PEEK_OFF)].map(is);
     let rule = seccompiler::SeccompRule::new(conditions.into_iter().flatten().collect());
-    let rules = [(libc::SYS_setsockopt, vec![rule.expect("a rule")])].into();
+    intercept(libc::SYS_setsockopt, vec![rule.expect("a rule")], 0);
+}
+
+/// Lets a system call only return this error number, if a rule matches or there is none.
+fn intercept(call: i64, rules: Vec<seccompiler::SeccompRule>, error: i32) {
+    use seccompiler::SeccompAction;
+    let rules = [(call, rules)].into();
     let machine = std::env::consts::ARCH.try_into().expect("a known processor");
     let filter = seccompiler::SeccompFilter::new(
         rules,
         SeccompAction::Allow,
-        SeccompAction::Errno(0),
+        SeccompAction::Errno(error as u32),
         machine,
     );
     let program: seccompiler::BpfProgram = filter.and_then(TryInto::try_into).expect("a filter");
@@ -138,6 +144,20 @@ fn large_writes_are_copied_if_the_system_ignores_the_offset_of_a_peek() {
         }
         let metrics = cluster.proxy().admin("/metrics").body;
         assert_eq!(metric_sum(&metrics, "codis_request_spliced_bytes_total"), 0.0);
+    });
+}
+
+#[test]
+fn a_proxy_that_may_not_splice_copies_large_values_and_says_so() {
+    intercept(libc::SYS_splice, Vec::new(), libc::EPERM);
+    with_each_driver(|mut cluster| {
+        let (mut client, large) = (cluster.client(), value(9, MB));
+        assert!(client.run("INFO").text().contains("shards_without_splice:0"));
+        set(&mut client, "large", &large);
+        eventually("it has tried", || {
+            assert!(client.run("GET large") == Value::Bulk(large.clone()));
+            metric_sum(&cluster.proxy().admin("/metrics").body, "codis_shards_without_splice") > 0.0
+        });
     });
 }
 

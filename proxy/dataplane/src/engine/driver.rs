@@ -133,6 +133,14 @@ impl Engine {
         self.core.sessions.get_mut(session)?.output.take()
     }
 
+    /// Whether the `bytes` that were taken last are the turn's last output, and nothing waits for
+    /// them to be sent. `on_client_sent` may then come as late as the driver's next event.
+    #[inline]
+    #[must_use]
+    pub fn is_idle_after_output(&self, session: SessionId, bytes: usize) -> bool {
+        self.core.is_idle_after_output(session, bytes)
+    }
+
     /// Returns the next bytes to send to a backend. They count as unsent until `on_backend_sent`.
     #[inline]
     pub fn take_backend_output(&mut self, backend: BackendId) -> Option<Segment> {

@@ -9,11 +9,12 @@
 
 use super::Token;
 use super::peek::{Peeks, is_tcp};
+use super::pipe::{self, Pipe};
 use super::uring::{receive_into, set_low_water};
 use crate::engine::Parcel;
 use rustix::io::Errno;
 use rustix::net::SendFlags;
-use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
+use rustix::pipe::{SpliceFlags, splice};
 use std::fmt::Debug;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -140,15 +141,11 @@ pub(super) trait Descriptors: Debug {
     fn has_awaited(&self, token: Token) -> bool;
 }
 
-/// The ends of a pipe for reading and for writing.
-type Pipe = (OwnedFd, OwnedFd);
-
 /// The memory of a shard for direct reads.
 #[derive(Debug)]
 pub(super) struct Reader {
     scratch: Vec<u8>,
-    /// It is empty between two reads. `None` if the system refuses a pipe of this size, or
-    /// `splice`.
+    /// It is empty between two reads. `None` if the system refuses the pipe or `splice`.
     pipe: Option<Pipe>,
     peeks: Peeks,
 }
@@ -164,13 +161,23 @@ pub(super) struct Piece<'a> {
 }
 
 impl Reader {
-    pub(super) fn new() -> Self {
-        // A pipe's size counts pages, and a packet of 1500 bytes may take one of them.
-        let pipe = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).ok();
-        let pipe = pipe.filter(|(end, _)| {
-            [4, 1].iter().any(|times| fcntl_setpipe_size(end, times * PIECE_BYTES_MAX).is_ok())
+    /// The reader of one of `shards` shards.
+    pub(super) fn new(shards: usize) -> Self {
+        let pipe = pipe::open(shards).inspect_err(|error| {
+            tracing::warn!(
+                "a shard copies large values, which uses more CPU, because it gets no pipe for \
+                 splice: {error}; raise fs.pipe-user-pages-soft and restart the proxy"
+            );
         });
-        Self { scratch: Vec::with_capacity(PIECE_BYTES_MAX), pipe, peeks: Peeks::probe() }
+        Self {
+            scratch: Vec::with_capacity(PIECE_BYTES_MAX),
+            pipe: pipe.ok(),
+            peeks: Peeks::probe(),
+        }
+    }
+
+    pub(super) fn can_splice(&self) -> bool {
+        self.pipe.is_some()
     }
 
     /// Reads at most one piece from a socket. `choose` may say where they go.

@@ -3,13 +3,15 @@
 //! [`Sockets`] is the only interface for shards. Below it are two drivers with the same behaviour:
 //! [`uring`], and [`epoll`] for machines where io_uring is missing or forbidden. Between them,
 //! [`tls`] encrypts the connections that use TLS, and [`direct`] reads those with large values.
-//! [`peek`] tries whether the system can show the end of such a value.
+//! [`peek`] tries whether the system can show the end of such a value, and [`pipe`] sizes the pipe
+//! that it passes.
 
 mod certificate;
 mod direct;
 pub mod epoll;
 pub mod greeting;
 mod peek;
+mod pipe;
 mod sockets;
 mod tls;
 pub mod uring;

@@ -131,11 +131,12 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// Creates the sockets of the calling thread. No other thread may use them.
+    /// Creates the sockets of the calling thread, which is one of `shards` shards. No other thread
+    /// may use them.
     ///
     /// # Errors
     /// The kernel's error.
-    pub fn new(driver: &Driver) -> io::Result<Self> {
+    pub fn new(driver: &Driver, shards: usize) -> io::Result<Self> {
         let driver = match driver {
             Driver::Uring(config) => Driven::Uring(Ring::new(config)?),
             Driver::UringOrEpoll(config) => match Ring::new(config) {
@@ -148,7 +149,13 @@ impl Sockets {
             Driver::Epoll => Driven::Epoll(Poll::new()?),
         };
         let (encrypted, due, spare) = Default::default();
-        Ok(Self { driver, encrypted, due, spare, reader: Reader::new() })
+        Ok(Self { driver, encrypted, due, spare, reader: Reader::new(shards) })
+    }
+
+    /// Whether large values can be spliced. If not, they are copied.
+    #[must_use]
+    pub fn can_splice(&self) -> bool {
+        self.reader.can_splice()
     }
 
     /// Accepts connections from this listening socket.
@@ -268,6 +275,15 @@ impl Sockets {
             return self.send(token, bytes);
         }
         driven!(self.driver, driver => driver.send_last(token, bytes));
+    }
+
+    /// Like [`Self::send`]. If the socket takes all bytes, [`Event::Sent`] may wait for the next
+    /// other event or timeout.
+    pub fn send_quietly(&mut self, token: Token, bytes: Segment) {
+        match &mut self.driver {
+            Driven::Uring(ring) if token & ENCRYPTED == 0 => ring.send_quietly(token, bytes),
+            _ => self.send(token, bytes),
+        }
     }
 
     /// Stops receiving. Events for bytes that have already arrived may still follow.

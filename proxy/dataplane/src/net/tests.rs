@@ -37,6 +37,7 @@ macro_rules! with_both_drivers {
 with_both_drivers! {
     more_bytes_than_all_buffers_hold_arrive_in_order
     a_buffer_larger_than_the_socket_takes_is_sent_whole_and_comes_back
+    a_quiet_send_ends_the_wait_if_its_socket_is_full_or_closed
     a_busy_socket_is_passed_on_in_bounded_turns_whatever_its_receiver_takes
     a_busy_socket_can_be_paused_and_reports_its_end
     awaiting_more_than_a_socket_holds_never_blocks_its_sender
@@ -77,7 +78,7 @@ fn turn_until(
 }
 
 fn more_bytes_than_all_buffers_hold_arrive_in_order(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let (mut ours, theirs) = pair();
     sockets.add(OwnedFd::from(theirs), FIRST);
     let sent: Vec<u8> = (0..200_000_u32).map(|i| (i % 251) as u8).collect();
@@ -104,7 +105,7 @@ fn more_bytes_than_all_buffers_hold_arrive_in_order(driver: &Driver) {
 }
 
 fn a_buffer_larger_than_the_socket_takes_is_sent_whole_and_comes_back(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let (mut ours, theirs) = pair();
     let token = sockets.add(OwnedFd::from(theirs), FIRST);
     let bytes: Vec<u8> = (0..20_000_000_u32).map(|i| (i % 253) as u8).collect();
@@ -134,8 +135,45 @@ fn a_buffer_larger_than_the_socket_takes_is_sent_whole_and_comes_back(driver: &D
     assert!(sockets.can_send(token));
 }
 
+fn a_quiet_send_ends_the_wait_if_its_socket_is_full_or_closed(driver: &Driver) {
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
+    let (mut ours, theirs) = pair();
+    socket2::SockRef::from(&theirs).set_send_buffer_size(4096).expect("a socket");
+    socket2::SockRef::from(&ours).set_recv_buffer_size(32 << 10).expect("a socket");
+    let token = sockets.add(OwnedFd::from(theirs), FIRST);
+    // A wait that nothing ends lets the test run into its time limit.
+    let send = |sockets: &mut Sockets, bytes: &[u8]| {
+        sockets.wait(Some(Duration::ZERO)).expect("waits");
+        sockets.reap(|_| {});
+        sockets.send_quietly(token, segment(bytes));
+        let mut is_sent = None;
+        while is_sent.is_none() {
+            sockets.wait(None).expect("waits");
+            sockets.reap(|event| match event {
+                Event::Sent { done: Some(_), .. } => is_sent = Some(true),
+                Event::Failed { .. } => is_sent = Some(false),
+                _ => {}
+            });
+        }
+        is_sent
+    };
+    let bytes: Vec<u8> = (0..250_000_u32).map(|i| (i % 253) as u8).collect();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut got = vec![0; bytes.len()];
+            std::thread::sleep(Duration::from_millis(50));
+            ours.read_exact(&mut got).expect("reads");
+            assert!(got == bytes);
+        });
+        assert_eq!(send(&mut sockets, &bytes), Some(true));
+    });
+    let socket = sockets.descriptor(token).expect("it is open");
+    rustix::net::shutdown(socket, rustix::net::Shutdown::Write).expect("it is connected");
+    assert_eq!(send(&mut sockets, b"late"), Some(false));
+}
+
 fn a_busy_socket_is_passed_on_in_bounded_turns_whatever_its_receiver_takes(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let ((mut server, from), (mut client, to)) = (pair(), pair());
     sockets.add(OwnedFd::from(from), FIRST);
     let to = sockets.add(OwnedFd::from(to), SECOND);
@@ -178,7 +216,7 @@ fn awaiting_more_than_a_socket_holds_never_blocks_its_sender(driver: &Driver) {
     let pairs: [(OwnedFd, OwnedFd); 2] =
         [(tcp.0.into(), tcp.1.into()), (unix.0.into(), unix.1.into())];
     for (ours, theirs) in pairs {
-        let mut sockets = Sockets::new(driver).expect("sockets");
+        let mut sockets = Sockets::new(driver, 1).expect("sockets");
         sockets.add(theirs, FIRST);
         let writer = std::thread::spawn(|| {
             let mut ours = std::fs::File::from(ours);
@@ -196,7 +234,7 @@ fn awaiting_more_than_a_socket_holds_never_blocks_its_sender(driver: &Driver) {
 }
 
 fn a_busy_socket_can_be_paused_and_reports_its_end(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let (mut ours, theirs) = pair();
     let token = sockets.add(OwnedFd::from(theirs), FIRST);
     let (count, direct, ended) = (Cell::new(0), Cell::new(0), Cell::new(false));
@@ -232,7 +270,7 @@ fn a_busy_socket_can_be_paused_and_reports_its_end(driver: &Driver) {
 }
 
 fn a_paused_socket_receives_nothing_until_it_is_resumed(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let (mut ours, theirs) = pair();
     let token = sockets.add(OwnedFd::from(theirs), FIRST);
     sockets.wait(Some(Duration::ZERO)).expect("waits");
@@ -261,7 +299,7 @@ fn a_paused_socket_receives_nothing_until_it_is_resumed(driver: &Driver) {
 }
 
 fn a_socket_is_closed_only_when_the_kernel_has_released_its_buffer(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let (ours, theirs) = pair();
     let token = sockets.add(OwnedFd::from(theirs), FIRST);
     // Nobody reads, so this send cannot finish.
@@ -285,7 +323,7 @@ fn a_socket_is_closed_only_when_the_kernel_has_released_its_buffer(driver: &Driv
 }
 
 fn a_token_is_not_used_again_before_its_owner_knows_that_it_is_free(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let (_ours, theirs) = pair();
     let token = sockets.add(OwnedFd::from(theirs), FIRST);
     sockets.pause(token);
@@ -309,7 +347,7 @@ fn a_token_is_not_used_again_before_its_owner_knows_that_it_is_free(driver: &Dri
 }
 
 fn connections_are_made_and_refused(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let free = ([127, 0, 0, 1], codis_testbed::free_port()).into();
     for (address, user) in [(listener.local_addr().expect("bound"), FIRST), (free, SECOND)] {
@@ -333,7 +371,7 @@ fn connections_are_made_and_refused(driver: &Driver) {
 }
 
 fn a_listener_takes_connections_until_it_is_stopped(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound");
     sockets.listen(listener.into(), 3);
@@ -361,7 +399,7 @@ fn a_listener_takes_connections_until_it_is_stopped(driver: &Driver) {
 }
 
 fn a_stopped_listener_leaves_all_connections_to_its_successor(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let successor = TcpListener::bind("127.0.0.1:0").expect("a free port");
     sockets.listen(successor.try_clone().expect("a copy").into(), 3);
     let turn = |sockets: &mut Sockets| {
@@ -386,7 +424,7 @@ fn a_flood_of_connections_is_accepted_over_several_turns(driver: &Driver) {
     // With room for more completions than connections may be accepted.
     let roomy = Driver::Uring(RingConfig::default());
     let driver = if matches!(driver, Driver::Uring(_)) { &roomy } else { driver };
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound");
     let connect = |_| TcpStream::connect(address).expect("connects");
@@ -405,7 +443,7 @@ fn a_flood_of_connections_is_accepted_over_several_turns(driver: &Driver) {
 }
 
 fn an_eventfd_wakes_the_ring_again_and_again(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let eventfd =
         rustix::event::eventfd(0, rustix::event::EventfdFlags::CLOEXEC).expect("an eventfd");
     let ours = eventfd.try_clone().expect("a copy");
@@ -427,7 +465,7 @@ fn an_eventfd_wakes_the_ring_again_and_again(driver: &Driver) {
 }
 
 fn a_finished_socket_signals_its_end_and_drops_input_until_its_peer_closes(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let (mut ours, theirs) = pair();
     let token = sockets.add(OwnedFd::from(theirs), FIRST);
     ours.write_all(&[b'x'; 10_000]).expect("writes");
@@ -449,7 +487,7 @@ fn a_finished_socket_signals_its_end_and_drops_input_until_its_peer_closes(drive
 }
 
 fn a_finished_socket_is_closed_when_its_peer_does_not_close_in_time(driver: &Driver) {
-    let mut sockets = Sockets::new(driver).expect("sockets");
+    let mut sockets = Sockets::new(driver, 1).expect("sockets");
     let (ours, theirs) = pair();
     let token = sockets.add(OwnedFd::from(theirs), FIRST);
     assert!(sockets.finish(token, 1));
@@ -470,6 +508,6 @@ fn a_finished_socket_is_closed_when_its_peer_does_not_close_in_time(driver: &Dri
 #[test]
 fn a_shard_whose_ring_is_refused_uses_epoll_if_it_may() {
     let refused = RingConfig { submissions: 0, ..SMALL };
-    assert!(Sockets::new(&Driver::Uring(refused.clone())).is_err());
-    assert!(Sockets::new(&Driver::UringOrEpoll(refused)).is_ok());
+    assert!(Sockets::new(&Driver::Uring(refused.clone()), 1).is_err());
+    assert!(Sockets::new(&Driver::UringOrEpoll(refused), 1).is_ok());
 }

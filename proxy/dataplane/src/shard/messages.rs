@@ -153,6 +153,7 @@ impl Shard {
     fn stats(&self) -> ShardStats {
         let (cpu_user_us, cpu_system_us) = thread_cpu_us();
         let mut stats = ShardStats { core: sched_getcpu(), ..self.engine.stats() };
+        stats.metrics.without_splice = u64::from(!self.sockets.can_splice());
         stats.metrics.turns = self.turns;
         stats.metrics.cpu_user_us = cpu_user_us;
         stats.metrics.cpu_system_us = cpu_system_us;

@@ -158,7 +158,7 @@ pub fn run(config: ShardConfig, ready: impl FnOnce()) -> Result<(), String> {
 impl Shard {
     fn new(config: ShardConfig) -> Result<Self, String> {
         let name = config.driver.name();
-        let mut sockets = Sockets::new(&config.driver)
+        let mut sockets = Sockets::new(&config.driver, config.loads.len())
             .map_err(|error| format!("shard {} cannot use {name}: {error}", config.shard))?;
         let wake = config.mailbox.wake().map_err(|error| {
             format!("shard {} cannot copy its eventfd: {error}; raise --ulimit", config.shard)
@@ -451,9 +451,12 @@ impl Shard {
                     && sockets.can_send(token)
                     && let Some(segment) = engine.take_client_output(session)
                 {
-                    match engine.ends_with_output(session, segment.len()) {
-                        false => sockets.send(token, segment),
-                        true => sockets.send_last(token, segment),
+                    if engine.ends_with_output(session, segment.len()) {
+                        sockets.send_last(token, segment);
+                    } else if engine.is_idle_after_output(session, segment.len()) {
+                        sockets.send_quietly(token, segment);
+                    } else {
+                        sockets.send(token, segment);
                     }
                 }
             }

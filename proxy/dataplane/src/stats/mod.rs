@@ -215,6 +215,8 @@ metrics! {
         Counter faults: "codis_shard_faults_total", INFO "faults";
         /// Panics that closed all of the shard's sessions.
         Counter restarts: "codis_shard_restarts_total", INFO "restarts";
+        /// Shards that copy large values, because the system refuses `splice` or its pipe.
+        Gauge without_splice: "codis_shards_without_splice", INFO "shards_without_splice";
         /// Iterations of the shard's event loop.
         Counter turns: "codis_shard_turns_total";
         /// CPU time of the shard in user space.

@@ -45,6 +45,7 @@ enum Op {
     Connect = 3,
     Accept = 4,
     Wake = 5,
+    /// Also other operations whose completion only ends a wait.
     Cancel = 6,
 }
 
@@ -114,6 +115,8 @@ pub struct Ring<B: StableBytes> {
     /// Sockets to be freed at the end of the turn.
     closed: Vec<Token>,
     batch: Vec<(u64, i32, u32)>,
+    /// How many completions of the next submission do not end its wait.
+    quiet: usize,
 }
 
 impl<B: StableBytes> std::fmt::Debug for Ring<B> {
@@ -163,6 +166,7 @@ impl<B: StableBytes> Ring<B> {
             readable: VecDeque::new(),
             closed: Vec::new(),
             batch: Vec::with_capacity(config.completions as usize),
+            quiet: 0,
         })
     }
 
@@ -290,6 +294,27 @@ impl<B: StableBytes> Ring<B> {
     pub fn send_last(&mut self, token: Token, bytes: B) {
         self.sockets[token as usize].last = true;
         self.send(token, bytes);
+    }
+
+    /// Like [`Self::send`], if nothing follows from a send that succeeds. Its completion does not
+    /// end the next wait, which saves a turn: the event comes with the next other one.
+    pub fn send_quietly(&mut self, token: Token, bytes: B) {
+        // With other operations, the wait is likely to end at once anyway.
+        if !self.ring.submission().is_empty() || bytes.len() > PIECE_BYTES_MAX {
+            return self.send(token, bytes);
+        }
+        let socket = &mut self.sockets[token as usize];
+        let (bytes, _) = socket.sending.insert((bytes, 0));
+        // It completes during the submission, and fails unless the socket takes all bytes.
+        let flags = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT | libc::MSG_WAITALL;
+        let fd = Fd(socket.fd.as_raw_fd());
+        let send = opcode::Send::new(fd, bytes.as_ptr(), bytes.len() as u32).flags(flags).build();
+        socket.operations += 1;
+        self.push(send.flags(squeue::Flags::IO_LINK).user_data(Op::Send.data(token)));
+        // This has a completion only if the send fails, and ends the wait then.
+        let alarm = opcode::Nop::new().build().flags(squeue::Flags::SKIP_SUCCESS);
+        self.push(alarm.user_data(Op::Cancel.data(0)));
+        self.quiet += 1;
     }
 
     #[inline]
@@ -473,12 +498,13 @@ impl<B: StableBytes> Ring<B> {
     }
 
     fn submit_and_wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+        let completions = 1 + std::mem::take(&mut self.quiet);
         let result = match timeout {
-            None => self.ring.submit_and_wait(1),
+            None => self.ring.submit_and_wait(completions),
             Some(timeout) => {
                 let time = Timespec::new().sec(timeout.as_secs()).nsec(timeout.subsec_nanos());
                 let args = SubmitArgs::new().timespec(&time);
-                self.ring.submitter().submit_with_args(1, &args)
+                self.ring.submitter().submit_with_args(completions, &args)
             }
         };
         match result {

@@ -159,6 +159,17 @@ impl Core {
         }
     }
 
+    /// Whether [`Self::on_client_sent`] would only count these bytes, and no other output is due.
+    #[inline]
+    pub(crate) fn is_idle_after_output(&self, session: SessionId, bytes: usize) -> bool {
+        self.dirty_sessions.is_empty()
+            && self.sessions.get(session).is_some_and(|target| {
+                target.output.unsent() == bytes
+                    && target.stall == Stall::None
+                    && !target.flags.intersects(Flags::EOF | Flags::CLOSING | Flags::LEAVING)
+            })
+    }
+
     /// Replies to a request of this session on behalf of the proxy.
     #[inline]
     pub(crate) fn reply(&mut self, session: SessionId, reply: &[u8]) {
