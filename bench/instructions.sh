@@ -4,6 +4,9 @@
 # updates the file. With --tested, the data plane is built as for simulations, with all
 # assertions, which `make test-full` has done already; these counts are kept beside the others.
 #
+# It also fails if more than one request in 100 has an atomic write. Without one, a shard cannot
+# write to memory that it shares with another.
+#
 # The count is the difference between two runs with a different number of turns, so that startup and
 # shutdown cancel out. It is exact for one compiler and one kind of processor.
 set -euo pipefail
@@ -43,11 +46,11 @@ unset CARGO_INCREMENTAL
 options+=(--config "$own.incremental=false" --config "$own.codegen-units=1")
 cargo build --locked --quiet --workspace --profile test --example engine_load "${options[@]}"
 
-# The number of instructions for a load with this many turns.
+# The number of instructions for a load with this many turns, and of the atomic ones among them.
 count() {
-    valgrind --tool=callgrind --callgrind-out-file=/dev/null \
+    valgrind --tool=callgrind --collect-bus=yes --callgrind-out-file=/dev/null \
         "$target/debug/examples/engine_load" "$1" "$2" 2>&1 |
-        sed -n 's/^==.*Collected : *\([0-9]*\).*/\1/p'
+        sed -n 's/^==.*Collected : *//p'
 }
 
 failed=0
@@ -56,7 +59,14 @@ report="# The engine's instructions per request, counted by bench/instructions.s
 $(grep -v "^#\|^$build " "$file" 2>/dev/null || true)"
 for load in get set mget placed; do
     requests=$(((many - few) * 16 * 16))
-    now=$((($(count $load $many) - $(count $load $few)) / requests))
+    read -r all atomic < <(count $load $many)
+    read -r all_before atomic_before < <(count $load $few)
+    now=$(((all - all_before) / requests)) atomic=$((atomic - atomic_before))
+    echo "$load: $atomic atomic instructions in $requests requests"
+    if [ $((atomic * 100)) -gt $requests ]; then
+        echo "error: $load writes to memory that shards may share" >&2
+        failed=1
+    fi
     report+=$'\n'"$build $load $now"
     known=$(sed -n "s/^$build $load //p" "$file" 2>/dev/null || true)
     echo "$load: $now instructions per request (file: ${known:-none})"

@@ -4,7 +4,7 @@
 # without the cache and the proxy with it take turns. Prints medians as Markdown.
 #
 # CODIS_BIN is a folder with existing builds of codis-proxy and codis-loadtest.
-# ROUNDS=3, SECONDS_EACH=4.
+# ROUNDS=3, SECONDS_EACH=4. LOADS is a regular expression for the rows to measure.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -94,13 +94,15 @@ compare() {
     local title=$1 port setting contender column
     local contenders=("one Redis" "hot_keys off" "hot_keys on")
     shift
+    [[ $title =~ ${LOADS:-} ]] || return 0
     for ((round = 0; round < rounds; round++)); do
         for contender in "${contenders[@]}"; do
             port=$proxy_port setting=${contender#hot_keys }
             [ "$contender" != "one Redis" ] || port=$first setting=off
             redis-cli -p "$proxy_port" CONFIG SET hot_keys "$setting" >/dev/null
             # The cache takes some seconds to find hot keys, and to give up those that gain nothing.
-            [ "$setting" = off ] || seconds=$warm_up load "$port" "$@" >/dev/null
+            # All contenders get that load, because a virtual machine can be slower after it.
+            seconds=$warm_up load "$port" "$@" >/dev/null
             load "$port" "$@" >>"$scratch/$title-$contender"
         done
     done
