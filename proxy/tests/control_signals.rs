@@ -3,8 +3,7 @@
 
 use codis_dataplane::config::ProxyConfig;
 use codis_dataplane::ids::Id;
-use codis_dataplane::messages::{ControlMessage, ShardMessage};
-use codis_dataplane::messages::{ShardGone, ShardMailbox};
+use codis_dataplane::messages::{ControlMessage, ShardGone, ShardMailbox, ShardMessage};
 use codis_dataplane::topology::Topology;
 use codis_proxy::control::{Control, Exit, Facts, Log, Signals, Source, run};
 use codis_proxy::logging::Level;

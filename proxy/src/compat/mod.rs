@@ -8,8 +8,9 @@
 //! - `report`: sends stats to an HTTP server, InfluxDB or statsd.
 //! - `flags`: its flags that have no effect here.
 //!
-//! Its keys of `proxy.toml` are rows of the one table in [`codis_dataplane::config`]. The tasks here run on
-//! the threads of [`crate::control`]. Nothing here knows about the engine or the shards' sockets.
+//! Its keys of `proxy.toml` are rows of the one table in [`codis_dataplane::config`]. The tasks
+//! here run on the threads of [`crate::control`]. Nothing here knows about the engine or the
+//! shards' sockets.
 
 pub(crate) mod api;
 pub mod fillslots;

@@ -11,10 +11,10 @@
 //! and slow, so they run on another thread ([`aside`]). Simultaneous requests for the same data
 //! share one result.
 //!
-//! It communicates with shards only through [`codis_dataplane::messages`]: a [`ShardMailbox`] leads to each
-//! shard, and one channel comes back from all of them. It waits for a shard only for a limited
-//! time. A shard never waits for it, except for the reply to a request. Nothing here knows about
-//! the sockets of clients or servers, the ring, or the engine.
+//! It communicates with shards only through [`codis_dataplane::messages`]: a [`ShardMailbox`] leads
+//! to each shard, and one channel comes back from all of them. It waits for a shard only for a
+//! limited time. A shard never waits for it, except for the reply to a request. Nothing here knows
+//! about the sockets of clients or servers, the ring, or the engine.
 
 mod aside;
 pub(crate) mod deprecated;

@@ -9,8 +9,9 @@ use crate::successor::Handover;
 use codis_dataplane::clients::{ClientInfo, CutReason, KillFilter, SlowEntry};
 use codis_dataplane::config::ProxyConfig;
 use codis_dataplane::ids::{BackendId, SessionId};
-use codis_dataplane::messages::{ClientsWeight, ControlMessage, ShardMessage, Survey};
-use codis_dataplane::messages::{ShardGone, ShardMailbox};
+use codis_dataplane::messages::{
+    ClientsWeight, ControlMessage, ShardGone, ShardMailbox, ShardMessage, Survey,
+};
 use codis_dataplane::resp::encode;
 use codis_dataplane::stats::{
     BackendMetrics, BackendState, BackendStats, CommandStats, Histogram, PubsubStats, ShardMetrics,

@@ -2,8 +2,7 @@
 
 use super::*;
 use crate::config::ProxyConfig;
-use crate::messages::ShardMailbox;
-use crate::messages::ShardMessage;
+use crate::messages::{ShardMailbox, ShardMessage};
 use crate::net::uring::RingConfig;
 use crate::topology::{Group, GroupIndex, Slot, SlotState, Topology};
 use codis_testbed::{Client, Redis, Value, eventually};

@@ -4,7 +4,8 @@
 //! the topology, the reasons in the code, and five clients per overloaded server. No label contains
 //! anything that a client sends.
 //!
-//! Most metrics are rows of [`codis_dataplane::stats`]. Those here are not plain sums over connections.
+//! Most metrics are rows of [`codis_dataplane::stats`]. Those here are not plain sums over
+//! connections.
 
 use super::super::deprecated;
 use super::super::state::{Snapshot, State};
