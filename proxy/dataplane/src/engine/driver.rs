@@ -136,9 +136,8 @@ impl Engine {
     /// Whether the `bytes` that were taken last are the turn's last output, and nothing waits for
     /// them to be sent. `on_client_sent` may then come as late as the driver's next event.
     #[inline]
-    #[must_use]
-    pub fn is_idle_after_output(&self, session: SessionId, bytes: usize) -> bool {
-        self.core.is_idle_after_output(session, bytes)
+    pub fn allow_late_sent(&mut self, session: SessionId, bytes: usize) -> bool {
+        self.core.allow_late_sent(session, bytes)
     }
 
     /// Returns the next bytes to send to a backend. They count as unsent until `on_backend_sent`.

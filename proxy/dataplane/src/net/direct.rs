@@ -166,7 +166,8 @@ impl Reader {
         let pipe = pipe::open(shards).inspect_err(|error| {
             tracing::warn!(
                 "a shard copies large values, which uses more CPU, because it gets no pipe for \
-                 splice: {error}; raise fs.pipe-user-pages-soft and restart the proxy"
+                 splice: {error}; check the limits fs.pipe-user-pages-soft and -hard and that of \
+                 open files, and restart the proxy"
             );
         });
         Self {

@@ -145,7 +145,7 @@ impl Shard {
         if !acceptor.admits(&socket, entrance, &self.loads) {
             return;
         }
-        acceptor.options[listener as usize].apply(&socket, self.probes);
+        acceptor.options[listener as usize].apply(&socket, self.probes, self.now_us);
         let Some(balancer) = acceptor.balancer_of(&socket) else {
             return self.place(socket, entrance, None);
         };

@@ -453,7 +453,7 @@ impl Shard {
                 {
                     if engine.ends_with_output(session, segment.len()) {
                         sockets.send_last(token, segment);
-                    } else if engine.is_idle_after_output(session, segment.len()) {
+                    } else if engine.allow_late_sent(session, segment.len()) {
                         sockets.send_quietly(token, segment);
                     } else {
                         sockets.send(token, segment);

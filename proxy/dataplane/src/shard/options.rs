@@ -15,6 +15,9 @@ const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
 /// An idle server connection is probed after this time at the latest, and then twice as often.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
+/// How often an accepted connection is checked for the options of its listener.
+const CHECK_PERIOD_US: u64 = 100_000;
+
 /// How the kernel notices dead connections.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Probes {
@@ -82,9 +85,10 @@ pub(super) struct ClientOptions {
     is_tcp: bool,
     /// The listener's keepalive time.
     idle: Option<Duration>,
-    /// A connection had the listener's options. Those that were queued before them do not, and some
-    /// systems do not copy them.
-    are_inherited: bool,
+    /// Until when connections are not checked, because one had the listener's options. Those that
+    /// were queued earlier do not have them, and some systems do not copy them. A process that is
+    /// to replace this one may change them.
+    inherited_until_us: u64,
 }
 
 impl ClientOptions {
@@ -94,17 +98,19 @@ impl ClientOptions {
         if is_tcp {
             tune_client(SockRef::from(listener), probes.client_idle);
         }
-        Self { is_tcp, idle: probes.client_idle, are_inherited: false }
+        Self { is_tcp, idle: probes.client_idle, inherited_until_us: 0 }
     }
 
     /// Makes sure that the listener's next connection has the options that apply now.
-    pub(super) fn apply(&mut self, socket: &OwnedFd, probes: Probes) {
+    pub(super) fn apply(&mut self, socket: &OwnedFd, probes: Probes, now_us: u64) {
         let (socket, idle) = (SockRef::from(socket), probes.client_idle);
         if !self.is_tcp {
             return;
         }
-        self.are_inherited = self.are_inherited || has_client_options(&socket, self.idle);
-        if !self.are_inherited || idle != self.idle {
+        if now_us >= self.inherited_until_us && has_client_options(&socket, self.idle) {
+            self.inherited_until_us = now_us + CHECK_PERIOD_US;
+        }
+        if now_us >= self.inherited_until_us || idle != self.idle {
             tune_client(socket, idle);
         }
     }
@@ -200,12 +206,18 @@ mod tests {
         {
             clients.push(connect());
             let socket = listener.accept().expect("it has connected").0.into();
-            options.apply(&socket, probes(*idle_s));
+            options.apply(&socket, probes(*idle_s), 0);
             let socket = Socket::from(socket);
             let time = socket.keepalive().expect("a socket").then(|| socket.tcp_keepalive_time());
             assert_eq!(time.map(|it| it.expect("a socket").as_secs()), *idle_s, "client {place}");
             assert!(socket.tcp_nodelay().expect("a socket"), "client {place}");
         }
+        clients.drain(..2).for_each(|_| drop(listener.accept()));
+        let _of_successor = ClientOptions::new(&copy, probes(None));
+        clients.push(connect());
+        let socket = listener.accept().expect("it has connected").0.into();
+        options.apply(&socket, probes(Some(75)), CHECK_PERIOD_US);
+        assert!(has_client_options(&Socket::from(socket), Some(Duration::from_secs(75))));
     }
 
     #[test]

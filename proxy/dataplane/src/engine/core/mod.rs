@@ -105,6 +105,8 @@ pub(crate) struct Core {
     turn: Option<Turn>,
     timers: BinaryHeap<Reverse<(u64, BackendId)>>,
     pub(crate) sweep_us: u64,
+    /// The session whose send may be reported late, and the second in which it began.
+    pub(crate) late_sent: Option<(SessionId, u32)>,
 
     /// Scratch memory, kept between requests.
     pub(crate) keys: Vec<u32>,
@@ -180,6 +182,7 @@ impl Core {
             turn: None,
             timers: BinaryHeap::new(),
             sweep_us: u64::MAX,
+            late_sent: None,
             keys: Vec::new(),
             plan: Plan::default(),
             spare_parts: SpareParts::default(),

@@ -176,3 +176,19 @@ fn a_transaction_that_only_published_is_over_after_exec() {
     rig.engine.drain(10 * SECOND_US);
     assert_eq!(rig.serve(), [Effect::CloseClient { session: rig.session }]);
 }
+
+#[test]
+fn a_send_may_be_reported_late_while_nothing_follows_from_it_and_the_client_counts_as_idle() {
+    let mut rig = Rig::new(settings());
+    let mut allows = |request: &str| {
+        rig.ask(request);
+        while rig.engine.next_dirty_session().is_some() {}
+        let segment = rig.engine.take_client_output(rig.session).expect("a reply");
+        let is_allowed = rig.engine.allow_late_sent(rig.session, segment.len());
+        rig.engine.set_now(rig.engine.core.now_us + 3 * SECOND_US);
+        rig.engine.on_client_sent(rig.session, segment.len());
+        is_allowed.then(|| rig.engine.client_info(rig.session).idle_s)
+    };
+    assert_eq!(allows("*1 $4 PING "), Some(3));
+    assert_eq!(allows("*1 $4 QUIT "), None);
+}

@@ -141,8 +141,9 @@ impl Core {
         target.bytes_out += bytes as u64;
         target.progress_s = now_s;
         // Its silence begins with the last reply. Messages to listeners are no replies.
+        let late = self.late_sent.take_if(|(of, _)| *of == session);
         if !target.is_subscribed() && !target.flags.contains(Flags::MONITOR) {
-            target.active_s = now_s;
+            target.active_s = late.map_or(now_s, |(_, sent_s)| sent_s).max(target.active_s);
         }
         // Output that accumulated during this send goes next.
         if target.output.unsent() > 0 && target.flags.raise(Flags::DIRTY) {
@@ -161,13 +162,17 @@ impl Core {
 
     /// Whether [`Self::on_client_sent`] would only count these bytes, and no other output is due.
     #[inline]
-    pub(crate) fn is_idle_after_output(&self, session: SessionId, bytes: usize) -> bool {
-        self.dirty_sessions.is_empty()
+    pub(crate) fn allow_late_sent(&mut self, session: SessionId, bytes: usize) -> bool {
+        let is_allowed = self.dirty_sessions.is_empty()
             && self.sessions.get(session).is_some_and(|target| {
                 target.output.unsent() == bytes
                     && target.stall == Stall::None
                     && !target.flags.intersects(Flags::EOF | Flags::CLOSING | Flags::LEAVING)
-            })
+            });
+        if is_allowed {
+            self.late_sent = Some((session, self.now_s()));
+        }
+        is_allowed
     }
 
     /// Replies to a request of this session on behalf of the proxy.
