@@ -14,7 +14,7 @@ use codis_proto::meta::v1::{self as pb, Presence};
 use codis_raft::node::unix_ms;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{Links, Stand};
 
@@ -217,8 +217,9 @@ impl Links {
                 *self.roster.replicas.lock() = replicas;
             }
             *self.roster.addresses.lock() = self.servers.names().to_fallbacks();
-            if updated.elapsed() >= STALL_MIN {
-                sleep(RECONNECT_MAX).await;
+            while updated.elapsed() >= STALL_MIN {
+                updated = Instant::now() + RECONNECT_MAX;
+                sleep_until(updated).await;
             }
             updated = Instant::now();
             let due = self.roster.update(updated).min(updated + REPLICAS_PERIOD);
