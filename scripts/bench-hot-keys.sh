@@ -4,7 +4,7 @@
 # without the cache and the proxy with it take turns. Prints medians as Markdown.
 #
 # CODIS_BIN is a folder with existing builds of codis-proxy and codis-loadtest.
-# ROUNDS=3, SECONDS_EACH=4. LOADS is a regular expression for the rows to measure.
+# ROUNDS=3, SECONDS_EACH=4, WARM_UP=10. LOADS is a regular expression for the rows to measure.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -16,7 +16,7 @@ if [ -z "$bin" ]; then
 fi
 rounds=${ROUNDS:-3}
 seconds=${SECONDS_EACH:-4}
-warm_up=10
+warm_up=${WARM_UP:-10}
 
 scratch=$(mktemp -d)
 started=()
@@ -101,7 +101,7 @@ compare() {
             [ "$contender" != "one Redis" ] || port=$first setting=off
             redis-cli -p "$proxy_port" CONFIG SET hot_keys "$setting" >/dev/null
             # The cache takes some seconds to find hot keys, and to give up those that gain nothing.
-            # All contenders get that load, because a virtual machine can be slower after it.
+            # All contenders get that load, so that all are measured after the same work.
             seconds=$warm_up load "$port" "$@" >/dev/null
             load "$port" "$@" >>"$scratch/$title-$contender"
         done
