@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| codis_dataplane_fuzz::streams::run(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| codis_proxy_fuzz::streams::run(data));
