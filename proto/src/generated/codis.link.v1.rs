@@ -312,6 +312,10 @@ pub struct Peers {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The `cluster_addr` of each proxy that has asked to be taken off the list, and still reports.
+    /// Any other proxy that is missing from a later list has failed.
+    #[prost(string, repeated, tag = "7")]
+    pub stopping: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A key with many requests, estimated from samples of the last minute.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -72,6 +72,8 @@ pub struct View {
     pub node: Option<Endpoint>,
     /// The cluster ports that have slots, the oldest first. Not empty if there is a `node`.
     pub nodes: Vec<Endpoint>,
+    /// The cluster ports of the proxies that have left `nodes` on purpose, and still run.
+    pub stopping: Vec<Endpoint>,
     /// The slots whose keys this node answers for. All, while a proxy before release 0.5 may
     /// run, until this one stops.
     pub share: Share,
@@ -119,6 +121,7 @@ impl View {
             if view.nodes.is_empty() {
                 view.nodes.push(node.clone());
             }
+            view.stopping = list.stopping.iter().filter_map(|it| Endpoint::parse(it)).collect();
             let place = view.nodes.iter().position(|other| other == node);
             view.share = match place {
                 Some(_) if view.needs_long_cursors => Share::ALL,

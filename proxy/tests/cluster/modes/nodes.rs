@@ -154,6 +154,7 @@ fn the_oldest_node_stands_in_for_new_ones_to_a_library_that_would_not_learn_from
     restarted.proxy.restart();
     nodes.push(restarted);
     await_masters(&nodes);
+    assert!(fails_with(&idle[1].run("FLUSHALL"), "CLUSTERDOWN a node has failed"));
     assert_eq!(idle[1].run("FLUSHALL"), Value::ok());
     assert_eq!(nodes[0].proxy.client().run("DBSIZE").integer(), 0);
 }
@@ -193,6 +194,45 @@ fn a_flush_fails_if_its_node_gets_other_slots_meanwhile() {
     let _old = leave(&mut nodes, 1);
     server.run("CLIENT UNPAUSE");
     assert!(fails_with(&client.read(), "CLUSTERDOWN the nodes have changed during this flush"));
+}
+
+#[test]
+fn a_node_that_has_got_the_keys_of_a_failed_one_tells_a_client_before_it_flushes_them() {
+    let (_bed, mut nodes) = start(4);
+    let (first, mut data) = (nodes[0].cluster, nodes[0].proxy.client());
+    let mut old = connect(first);
+    old.run("PING");
+    let _old = leave(&mut nodes, 3);
+    assert_eq!([old.run("FLUSHALL"), connect(first).run("FLUSHALL")], [Value::ok(), Value::ok()]);
+
+    let keys = fill(&mut data, 300);
+    let is_told = |client: &mut Client| fails_with(&client.run("FLUSHALL"), "CLUSTERDOWN a node");
+    nodes[2].proxy.process_mut().kill();
+    await_masters(&nodes[..2]);
+    assert!(is_told(&mut old) && is_told(&mut connect(first)));
+    assert_eq!(data.run("DBSIZE").integer(), 300);
+    assert_eq!(old.run("FLUSHALL"), Value::ok(), "it is told once");
+    let others = keys.iter().filter(|key| owner(key, 2) == 1).count() as i64;
+    assert_eq!(data.run("DBSIZE").integer(), others);
+
+    nodes[1].proxy.process().freeze();
+    await_masters(&nodes[..1]);
+    let replies = connect(first).pipeline(&["MULTI", "FLUSHDB", "EXEC"]);
+    assert!(fails_with(&replies[1], "CLUSTERDOWN") && fails_with(&replies[2], "EXECABORT"));
+    assert!(is_told(&mut old));
+    assert_eq!(data.run("DBSIZE").integer(), others);
+
+    // It comes back at another place.
+    nodes[1].proxy.process().thaw();
+    await_masters(&nodes[..2]);
+    nodes[0].proxy.process().freeze();
+    await_masters(&nodes[1..2]);
+    nodes[0].proxy.process().thaw();
+    nodes.swap(0, 1);
+    await_masters(&nodes[..2]);
+    assert!(is_told(&mut old));
+    assert_eq!(connect(first).pipeline(&["CLUSTER SLOTS", "FLUSHALL"])[1], Value::ok());
+    assert_eq!(data.run("DBSIZE").integer(), 0);
 }
 
 #[test]

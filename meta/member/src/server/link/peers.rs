@@ -63,6 +63,8 @@ struct Entry {
     /// The report counts until this time.
     until: Instant,
     report: Option<Report>,
+    /// The last `cluster_addr` that the process has reported.
+    cluster_addr: String,
 }
 
 #[derive(PartialEq)]
@@ -83,9 +85,12 @@ pub(super) struct Attendance {
 impl Attendance {
     /// Takes a report of the process.
     pub(super) fn report(&self, peer: Option<Peer>, place: u32, knows_short_cursors: bool) {
-        let (now, report) = (Instant::now(), Some(Report { peer, place, knows_short_cursors }));
         let mut entries = self.roster.entries.lock();
         let Some(entry) = entries.get_mut(&self.process) else { return };
+        if let Some(peer) = &peer {
+            entry.cluster_addr.clone_from(&peer.cluster_addr);
+        }
+        let (now, report) = (Instant::now(), Some(Report { peer, place, knows_short_cursors }));
         if entry.until <= now || entry.report != report {
             self.roster.changed.notify_one();
         }
@@ -111,8 +116,8 @@ impl Roster {
     pub(super) fn attend(self: &Arc<Self>, process: u64) -> Attendance {
         let now = Instant::now();
         let mut entries = self.entries.lock();
-        let entry =
-            entries.entry(process).or_insert(Entry { streams: 0, until: now, report: None });
+        let new = Entry { streams: 0, until: now, report: None, cluster_addr: String::new() };
+        let entry = entries.entry(process).or_insert(new);
         entry.streams += 1;
         if entry.until > now {
             entry.until = now + SILENCE_MAX;
@@ -137,6 +142,10 @@ impl Roster {
             .filter_map(|report| Some((report.place.wrapping_sub(1), report.peer.as_ref()?)))
             .collect();
         serving.sort_by_key(|(place, _)| *place);
+        let stopping = valid()
+            .filter(|entry| entry.report.as_ref().is_some_and(|report| report.peer.is_none()))
+            .map(|entry| entry.cluster_addr.clone())
+            .filter(|address| !address.is_empty());
         self.list.send_if_modified(|list| {
             let old = list.as_ref().map_or(&[][..], |list| &list.peers);
             let stays = |peer: &&Peer| serving.iter().any(|(_, other)| other == peer);
@@ -153,6 +162,7 @@ impl Roster {
                 knows_short_cursors: true,
                 replica_processes: self.replicas.lock().clone(),
                 server_addresses: self.addresses.lock().clone(),
+                stopping: stopping.take(PEERS_MAX).collect(),
             };
             if list.as_ref() == Some(&new) {
                 return false;

@@ -57,10 +57,12 @@ impl Engine {
         if self.core.sessions[session].entrance.port != Port::Cluster {
             return None;
         }
-        match self.modes.refusal_in_transaction(&self.core, call) {
-            Some(text) => Some(self.core.reject(session, id, text)),
-            None => self.modes.redirect(&mut self.core, call),
+        if matches!(id, ids::FLUSHDB | ids::FLUSHALL)
+            && let Some(text) = self.modes.refusal_of_flush(&self.core, session)
+        {
+            return Some(self.core.reject(session, id, text));
         }
+        self.modes.redirect(&mut self.core, call)
     }
 
     /// Runs a command that concerns every server.

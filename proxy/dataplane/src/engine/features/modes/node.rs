@@ -19,6 +19,10 @@ use crate::resp::{Protocol, Request, encode, write};
 const OLD_VIEW: &str = "CLUSTERDOWN the nodes have changed, so this client may miss some slots: \
                         read CLUSTER SLOTS, and ask again";
 
+/// The same before a flush.
+const OTHER_KEYS: &str = "CLUSTERDOWN a node has failed, so this one may have keys that the client \
+                          expects elsewhere: read CLUSTER SLOTS, and flush again";
+
 /// How a node runs a command that concerns every server.
 pub(crate) enum Part {
     /// As this kind of fan-out, for the keys or shard channels in these slots.
@@ -64,18 +68,26 @@ impl Modes {
         }
     }
 
-    /// The error for a flush in a transaction. Only a flush of all slots runs in one step.
-    pub(crate) fn refusal_in_transaction(
-        &self,
+    /// The error for a flush that must not run or be queued.
+    #[cold]
+    pub(crate) fn refusal_of_flush(
+        &mut self,
         core: &Core,
-        call: Call<'_>,
+        session: SessionId,
     ) -> Option<&'static str> {
-        let is_refused = matches!(call.id, ids::FLUSHDB | ids::FLUSHALL)
-            && core.sessions[call.session].flags.contains(Flags::MULTI)
-            && !self.view.share.is_all();
-        is_refused.then_some(
-            "ERR one of several nodes cannot be flushed in a transaction: send the flush alone",
-        )
+        let flags = core.sessions[session].flags;
+        // Only a flush of all slots runs in one step.
+        if flags.contains(Flags::MULTI) && !self.view.share.is_all() {
+            return Some(
+                "ERR one of several nodes cannot be flushed in a transaction: send the flush alone",
+            );
+        }
+        if flags.contains(Flags::REPLAYING) {
+            return None;
+        }
+        let has_missed = self.outdated.take_missed_upset(session);
+        let is_news = self.upsets.inform(core, session);
+        (has_missed || is_news).then_some(OTHER_KEYS)
     }
 
     fn own_part(&mut self, core: &Core, call: Call<'_>, what: FanOut) -> Part {

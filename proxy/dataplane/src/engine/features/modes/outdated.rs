@@ -47,6 +47,8 @@ struct OldView {
     joined: Vec<Endpoint>,
     /// That there are fewer nodes.
     is_in_doubt: bool,
+    /// That the nodes are as before an [unplanned change](super::upsets).
+    has_missed_upset: bool,
     /// It has sent a key of a node that it cannot be redirected to, since it was last in doubt.
     is_misrouting: bool,
     /// A bit for each slot that it has used since the last change, by the slot's remainder.
@@ -93,7 +95,12 @@ impl Change {
 }
 
 impl Outdated {
-    pub(super) fn on_change(&mut self, core: &Core, old: &Arc<View>, new: &View) -> Change {
+    pub(super) fn on_change(
+        &mut self,
+        core: &Core,
+        (old, new): (&Arc<View>, &View),
+        is_upset: bool,
+    ) -> Change {
         let is_other = |node: &&Endpoint| Some(*node) != new.node.as_ref();
         let joined = new.nodes.iter().filter(is_other).filter(|node| !old.nodes.contains(node));
         let left_s =
@@ -105,11 +112,13 @@ impl Outdated {
                 slots: 0..0,
                 joined: Vec::new(),
                 is_in_doubt: false,
+                has_missed_upset: false,
                 is_misrouting: false,
                 used: 0,
             });
             view.slots = cover(old.share.slots(), view.slots.clone());
             view.is_in_doubt |= unknown_from_s.is_some();
+            view.has_missed_upset |= is_upset;
             view.joined.retain(|node| new.nodes.contains(node));
             view.joined.extend(joined.clone().cloned());
             view.used = 0;
@@ -140,6 +149,7 @@ impl Outdated {
         };
         if view.used.count_ones() >= needed {
             (view.slots, view.is_in_doubt, view.is_misrouting) = (0..0, false, false);
+            view.has_missed_upset = false;
             view.joined.clear();
         }
     }
@@ -149,6 +159,11 @@ impl Outdated {
         if let Some(view) = self.sessions.get_mut(&session) {
             (view.is_in_doubt, view.is_misrouting, view.used) = (true, true, 0);
         }
+    }
+
+    /// Whether the session was open during an unplanned change, and its client may not know.
+    pub(super) fn take_missed_upset(&mut self, session: SessionId) -> bool {
+        self.sessions.get_mut(&session).is_some_and(|it| std::mem::take(&mut it.has_missed_upset))
     }
 
     /// One of these slots that the client may wrongly expect here. It is told only once, because it
