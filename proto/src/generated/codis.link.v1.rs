@@ -316,6 +316,10 @@ pub struct Peers {
     /// Any other proxy that is missing from a later list has failed.
     #[prost(string, repeated, tag = "7")]
     pub stopping: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The admin ports of the `peers` that have a cluster or Sentinel port. A proxy that is cut off
+    /// from the leader asks there for the current list.
+    #[prost(string, repeated, tag = "8")]
+    pub admin_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A key with many requests, estimated from samples of the last minute.
 #[derive(Clone, PartialEq, ::prost::Message)]

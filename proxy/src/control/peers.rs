@@ -1,13 +1,22 @@
 //! Keeps the shards' [view](codis_dataplane::peers) of the product's proxies up to date.
 //!
-//! Without the leader, the last list stays in use. But clients in cluster mode and in Sentinel mode
-//! must not be sent to a proxy that has died since. So each proxy then probes the others itself.
+//! Without the leader, the last list stays in use. But all proxies must show the same nodes, so a
+//! proxy then asks the others whether they have a newer one. If none reaches a leader, clients must
+//! still not be sent to a proxy that has died since. So each proxy also probes the others itself.
 
+use super::http::BODY_BYTES_MAX;
 use super::state::State;
+use axum::body::to_bytes;
+use axum::extract::{self, Path};
+use axum::http::{Request, StatusCode};
 use codis_dataplane::messages::ShardMessage;
 use codis_dataplane::peers::{OwnState, View};
 use codis_dataplane::tls;
 use codis_proto::link::v1::{Peer, Peers};
+use codis_service::compat::xauth;
+use codis_service::http::send;
+use prost::Message;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -44,6 +53,11 @@ pub(super) fn shows_others(me: &Peer) -> bool {
     !me.cluster_addr.is_empty() || !me.sentinel_addr.is_empty()
 }
 
+/// The part of a list that other proxies and later processes take over.
+pub(super) fn about_proxies(list: Peers) -> Peers {
+    Peers { replica_processes: Vec::new(), server_addresses: BTreeMap::new(), ..list }
+}
+
 /// What the proxy knows about the others.
 #[derive(Debug, Default)]
 pub(super) struct Known {
@@ -52,6 +66,25 @@ pub(super) struct Known {
     unreachable: Vec<Peer>,
     /// What the shards were told last.
     view: Option<Arc<View>>,
+}
+
+impl Known {
+    fn on_link(&mut self, listed: Listed) {
+        if listed.is_current {
+            self.unreachable.clear();
+        }
+        self.listed = listed;
+    }
+
+    /// Takes the list of another proxy that follows a leader, or else the result of the probes.
+    fn on_probes(&mut self, current: Option<Peers>, unreachable: Vec<Peer>) {
+        self.unreachable = if current.is_some() { Vec::new() } else { unreachable };
+        if let Some(list) = current.filter(|list| list.number > self.listed.list.number) {
+            let replica_processes = std::mem::take(&mut self.listed.list.replica_processes);
+            let list = Peers { replica_processes, ..list };
+            self.listed = Listed { list, is_current: false, is_persisted: false };
+        }
+    }
 }
 
 impl State {
@@ -98,31 +131,64 @@ impl State {
 /// Follows the lists of the link until it ends.
 pub(super) async fn follow(state: Arc<State>, mut lists: watch::Receiver<Listed>) {
     let me = &state.facts.peer;
+    lists.mark_changed();
     loop {
-        let listed = lists.borrow_and_update().clone();
-        state.names.set_fallbacks(&listed.list.server_addresses);
-        {
-            let mut known = state.peers.lock();
-            if listed.is_current {
-                known.unreachable.clear();
+        let listed = state.peers.lock().listed.clone();
+        let look_around = async {
+            sleep(PROBE_PAUSE).await;
+            tokio::join!(ask_others(&state, &listed.list), probe(me, &listed.list))
+        };
+        tokio::select! {
+            changed = lists.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                let listed = lists.borrow_and_update().clone();
+                state.names.set_fallbacks(&listed.list.server_addresses);
+                state.peers.lock().on_link(listed);
             }
-            known.listed = listed.clone();
+            (current, unreachable) = look_around, if shows_others(me) && !listed.is_current => {
+                state.peers.lock().on_probes(current, unreachable);
+            }
         }
         state.show_peers();
-        tokio::select! {
-            changed = lists.changed() => if changed.is_err() {
-                return;
-            },
-            unreachable = probe(me, &listed.list), if shows_others(me) && !listed.is_current => {
-                state.peers.lock().unreachable = unreachable;
-            }
-        }
     }
+}
+
+/// `GET /api/proxy/peers/{xauth}`: the leader's list in protobuf, while this proxy follows the
+/// leader. The list is no secret, so `xauth` only names the product.
+pub(super) async fn page(
+    state: extract::State<Arc<State>>,
+    Path(xauth): Path<String>,
+) -> Result<Vec<u8>, StatusCode> {
+    if xauth != product(&state) {
+        return Err(StatusCode::FORBIDDEN);
+    }
+    let Listed { list, is_current, .. } = state.peers.lock().listed.clone();
+    is_current.then(|| about_proxies(list).encode_to_vec()).ok_or(StatusCode::SERVICE_UNAVAILABLE)
+}
+
+fn product(state: &State) -> String {
+    xauth(&[&state.config().product_name])
+}
+
+/// The newest list among the proxies that follow a leader.
+async fn ask_others(state: &State, list: &Peers) -> Option<Peers> {
+    let (path, mut asks) = (format!("/api/proxy/peers/{}", product(state)), JoinSet::new());
+    for address in list.admin_addrs.iter().filter(|it| **it != state.facts.admin_addr).cloned() {
+        let request = Request::get(&path);
+        asks.spawn(timeout(PROBE_TIMEOUT, async move {
+            let response = send(&address, request, Vec::new()).await.ok();
+            let body = response.filter(|it| it.status() == StatusCode::OK)?.into_body();
+            Peers::decode(to_bytes(body, BODY_BYTES_MAX).await.ok()?).ok()
+        }));
+    }
+    let lists = asks.join_all().await.into_iter().flatten().flatten();
+    lists.filter(|list| list.number > 0).max_by_key(|list| list.number)
 }
 
 /// The other proxies in the list that accept no connection.
 async fn probe(me: &Peer, list: &Peers) -> Vec<Peer> {
-    sleep(PROBE_PAUSE).await;
     let mut probes = JoinSet::new();
     for peer in list.peers.iter().filter(|peer| *peer != me).cloned() {
         probes.spawn(async move {

@@ -16,6 +16,7 @@ mod tests;
 
 pub(crate) use health::{is_healthy, is_healthy_in, unreached_masters};
 
+use super::peers;
 use super::proxy_protocol::skip_header;
 use super::state::State;
 use crate::compat::api;
@@ -117,6 +118,7 @@ fn router(state: Arc<State>) -> Router {
         .route("/healthz", get(health::healthz))
         .route("/readyz", get(health::readyz))
         .route("/metrics", get(metrics::metrics))
+        .route("/api/proxy/peers/{xauth}", get(peers::page))
         .merge(api::routes())
         .fallback(async || hint(StatusCode::NOT_FOUND, "there is no such page"))
         .method_not_allowed_fallback(async || {

@@ -1,5 +1,6 @@
 //! The tasks that save the newest topology and list of proxies to disk.
 
+use super::super::peers::about_proxies;
 use super::{Received, Shared};
 use crate::persisted::{DataDir, PersistedError, PersistedTopology};
 use codis_proto::link::v1::Peers;
@@ -61,9 +62,7 @@ pub(super) async fn keep_proxies(dir: Arc<DataDir>, shared: Arc<Shared>) {
     lists.mark_changed();
     while lists.changed().await.is_ok() {
         let listed = lists.borrow_and_update().clone();
-        let Peers { peers, needs_long_cursors, knows_short_cursors, .. } = listed.list;
-        let list =
-            Peers { number: 1, peers, needs_long_cursors, knows_short_cursors, ..Peers::default() };
+        let list = Peers { number: 1, ..about_proxies(listed.list) };
         if !listed.is_current || list == saved {
             continue;
         }

@@ -1,10 +1,13 @@
 //! What a node does beyond Redis Cluster: for clients with an old view, and on shared servers.
 
-use super::{LONG_DRAIN, Node, await_masters, connect, join, leave, masters, owner, scan, start};
-use crate::bed::Bed;
+use super::{
+    LONG_DRAIN, Node, await_masters, connect, join, join_with, leave, masters, owner, scan, start,
+};
+use crate::bed::{Bed, PROXY};
 use crate::members::leader;
-use codis_testbed::{Client, Value, converges, encode, eventually, sized};
+use codis_testbed::{Client, ProxyOptions, Relay, Value, converges, encode, eventually, sized};
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -26,6 +29,13 @@ fn fill(client: &mut Client, count: usize) -> Vec<String> {
 fn tag_at(places: &[(usize, usize)]) -> String {
     let fits = |tag: &String| places.iter().all(|(place, count)| owner(tag, *count) == *place);
     (0..).map(|number| format!("{{{number}}}")).find(fits).expect("there is one")
+}
+
+fn await_persisted(node: &Node, address: &str) {
+    eventually("it has persisted the list", || {
+        let bytes = std::fs::read(node.proxy.folder().join("data/proxies")).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).contains(address)
+    });
 }
 
 fn fails_with(reply: &Value, start: &str) -> bool {
@@ -163,11 +173,7 @@ fn the_oldest_node_stands_in_for_new_ones_to_a_library_that_would_not_learn_from
 fn a_proxy_that_starts_without_a_leader_has_its_former_slots() {
     let (mut bed, mut nodes) = start(3);
     fill(&mut nodes[0].proxy.client(), 300);
-    let file = nodes[1].proxy.folder().join("data/proxies");
-    eventually("it has persisted the list", || {
-        let bytes = std::fs::read(&file).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).contains(&format!(":{}", nodes[2].cluster))
-    });
+    await_persisted(&nodes[1], &format!(":{}", nodes[2].cluster));
     bed.group.members[0].kill();
     nodes[1].proxy.process_mut().kill();
     eventually("it is missed", || masters(nodes[0].cluster).len() == 2);
@@ -200,24 +206,33 @@ fn a_flush_fails_if_its_node_gets_other_slots_meanwhile() {
 fn a_node_that_has_got_the_keys_of_a_failed_one_tells_a_client_before_it_flushes_them() {
     let (_bed, mut nodes) = start(4);
     let (first, mut data) = (nodes[0].cluster, nodes[0].proxy.client());
-    let mut old = connect(first);
-    old.run("PING");
+    let [mut old, mut knowing, mut in_multi] = [first; 3].map(connect);
+    for client in [&mut old, &mut knowing, &mut in_multi] {
+        client.run("PING");
+    }
     let _old = leave(&mut nodes, 3);
-    assert_eq!([old.run("FLUSHALL"), connect(first).run("FLUSHALL")], [Value::ok(), Value::ok()]);
+    assert_eq!(old.run("FLUSHALL"), Value::ok(), "a stop is planned");
 
     let keys = fill(&mut data, 300);
     let is_told = |client: &mut Client| fails_with(&client.run("FLUSHALL"), "CLUSTERDOWN a node");
     nodes[2].proxy.process_mut().kill();
     await_masters(&nodes[..2]);
-    assert!(is_told(&mut old) && is_told(&mut connect(first)));
+    let foreign = format!("GET {}", tag_at(&[(1, 2)]));
+    eventually("it redirects", || fails_with(&knowing.run(&foreign), "MOVED"));
+    for key in keys.iter().filter(|key| owner(key, 3) == 0) {
+        assert_eq!(old.run(&format!("GET {key}")).text(), "v");
+    }
+    assert!(is_told(&mut old), "keys that the node had before prove nothing");
     assert_eq!(data.run("DBSIZE").integer(), 300);
-    assert_eq!(old.run("FLUSHALL"), Value::ok(), "it is told once");
+    for client in [&mut old, &mut knowing, &mut connect(first)] {
+        assert_eq!(client.run("FLUSHALL"), Value::ok());
+    }
     let others = keys.iter().filter(|key| owner(key, 2) == 1).count() as i64;
     assert_eq!(data.run("DBSIZE").integer(), others);
 
     nodes[1].proxy.process().freeze();
     await_masters(&nodes[..1]);
-    let replies = connect(first).pipeline(&["MULTI", "FLUSHDB", "EXEC"]);
+    let replies = in_multi.pipeline(&["MULTI", "FLUSHDB", "EXEC"]);
     assert!(fails_with(&replies[1], "CLUSTERDOWN") && fails_with(&replies[2], "EXECABORT"));
     assert!(is_told(&mut old));
     assert_eq!(data.run("DBSIZE").integer(), others);
@@ -231,8 +246,37 @@ fn a_node_that_has_got_the_keys_of_a_failed_one_tells_a_client_before_it_flushes
     nodes.swap(0, 1);
     await_masters(&nodes[..2]);
     assert!(is_told(&mut old));
-    assert_eq!(connect(first).pipeline(&["CLUSTER SLOTS", "FLUSHALL"])[1], Value::ok());
+    assert_eq!(knowing.pipeline(&["CLUSTER SLOTS", "FLUSHALL"])[1], Value::ok());
     assert_eq!(data.run("DBSIZE").integer(), 0);
+}
+
+#[test]
+fn a_proxy_that_is_cut_off_from_the_leader_shows_the_same_nodes_as_the_others() {
+    let (bed, mut nodes) = (Bed::without_proxies(), Vec::new());
+    let relay = Relay::to(bed.group.members[0].address());
+    join_with(ProxyOptions::following(Path::new(PROXY), &[relay.address()]), &mut nodes);
+    join(&bed, &mut nodes, LONG_DRAIN);
+    fill(&mut nodes[1].proxy.client(), 300);
+    let mut cut = nodes.remove(0);
+    await_persisted(&cut, nodes[0].proxy.admin_address());
+    relay.set_refuse(true);
+    // A new process knows no other address of the group.
+    cut.proxy.process_mut().kill();
+    await_masters(&nodes);
+    cut.proxy.restart();
+    eventually("it has no slots", || masters(cut.cluster) == [nodes[0].cluster]);
+    join(&bed, &mut nodes, LONG_DRAIN);
+    eventually("it shows the new node", || masters(cut.cluster) == masters(nodes[0].cluster));
+    let mut client = connect(cut.cluster);
+    assert_eq!(client.run("FLUSHALL"), Value::ok());
+    assert_eq!(client.run("DBSIZE").integer(), 0);
+    assert_eq!(client.run("GET key:1").text(), "v");
+    assert_eq!(nodes[0].proxy.client().run("DBSIZE").integer(), 300);
+    assert_eq!(nodes[0].proxy.admin("/api/proxy/peers/another").status, 403);
+
+    relay.set_refuse(false);
+    nodes.push(cut);
+    await_masters(&nodes);
 }
 
 #[test]

@@ -55,6 +55,8 @@ pub(super) struct Roster {
     replicas: Mutex<Vec<u32>>,
     /// See `Peers.server_addresses`.
     addresses: Mutex<BTreeMap<String, String>>,
+    /// The admin port of each registered process.
+    admin_addrs: Mutex<BTreeMap<u64, String>>,
 }
 
 struct Entry {
@@ -146,6 +148,17 @@ impl Roster {
             .filter(|entry| entry.report.as_ref().is_some_and(|report| report.peer.is_none()))
             .map(|entry| entry.cluster_addr.clone())
             .filter(|address| !address.is_empty());
+        let shows_others = |entry: &Entry| {
+            let peer = entry.report.as_ref().and_then(|report| report.peer.as_ref());
+            entry.until > now
+                && peer
+                    .is_some_and(|it| !it.cluster_addr.is_empty() || !it.sentinel_addr.is_empty())
+        };
+        let registered = self.admin_addrs.lock();
+        let admin_addrs = registered
+            .iter()
+            .filter(|(process, _)| entries.get(process).is_some_and(shows_others))
+            .map(|(_, address)| address.clone());
         self.list.send_if_modified(|list| {
             let old = list.as_ref().map_or(&[][..], |list| &list.peers);
             let stays = |peer: &&Peer| serving.iter().any(|(_, other)| other == peer);
@@ -163,6 +176,7 @@ impl Roster {
                 replica_processes: self.replicas.lock().clone(),
                 server_addresses: self.addresses.lock().clone(),
                 stopping: stopping.take(PEERS_MAX).collect(),
+                admin_addrs: admin_addrs.take(PEERS_MAX).collect(),
             };
             if list.as_ref() == Some(&new) {
                 return false;
@@ -194,6 +208,10 @@ fn replica_processes(state: &pb::State) -> Vec<u32> {
     readable.map(|server| crc32fast::hash(server.run_id.as_bytes())).collect()
 }
 
+fn admin_addrs(state: &pb::State) -> BTreeMap<u64, String> {
+    state.proxies.values().map(|proxy| (proxy.process, proxy.admin_addr.clone())).collect()
+}
+
 impl Links {
     /// Keeps the list whenever this member is the leader, until the member ends.
     pub(super) async fn list_peers(self: Arc<Self>) {
@@ -223,8 +241,11 @@ impl Links {
         .await;
         let mut updated = Instant::now();
         loop {
-            if let Ok(replicas) = self.node.read_stale(|it| replica_processes(it.data())).await {
+            let read =
+                |it: &codis_state::State| (replica_processes(it.data()), admin_addrs(it.data()));
+            if let Ok((replicas, admin_addrs)) = self.node.read_stale(read).await {
                 *self.roster.replicas.lock() = replicas;
+                *self.roster.admin_addrs.lock() = admin_addrs;
             }
             *self.roster.addresses.lock() = self.servers.names().to_fallbacks();
             while updated.elapsed() >= STALL_MIN {

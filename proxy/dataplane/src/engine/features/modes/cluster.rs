@@ -39,7 +39,6 @@ impl Modes {
         };
         if matches!(call.id, ids::CLUSTER_SLOTS | ids::CLUSTER_SHARDS | ids::CLUSTER_NODES) {
             self.outdated.forget(call.session);
-            self.upsets.inform(core, call.session);
         }
         core.answer(call.session, call.id, answer)
     }

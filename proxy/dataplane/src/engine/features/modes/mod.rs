@@ -7,8 +7,7 @@
 //! - [`node`] decides what a node answers where clients ask every master, and [`scripts`] does the
 //!   same for scripts without keys.
 //! - [`redirect`] sends MOVED for keys of other nodes, or [`hints`] where that would do harm.
-//!   [`outdated`] tells clients that may have an old view before they ask about many keys, and
-//!   [`upsets`] before they flush a node that has got the keys of a dead one.
+//!   [`outdated`] tells clients that may have an old view before they ask about many keys.
 //! - [`sentinel`] is the Sentinel port.
 //! - [`maintenance`] has CLIENT MAINT_NOTIFICATIONS and its push messages. [`libraries`] says what
 //!   each client library can take, and [`endpoints`] which address a client may get.
@@ -26,7 +25,6 @@ mod outdated;
 mod redirect;
 pub(crate) mod scripts;
 pub(crate) mod sentinel;
-mod upsets;
 
 use crate::engine::core::Core;
 use crate::ids::SessionId;
@@ -42,7 +40,6 @@ pub(crate) struct Modes {
     view: Arc<View>,
     redirects: redirect::Redirects,
     outdated: outdated::Outdated,
-    upsets: upsets::Upsets,
     notices: maintenance::Notices,
     /// The sessions of the Sentinel port that have logged in or subscribed.
     watchers: BTreeMap<SessionId, sentinel::Watcher>,
@@ -56,8 +53,7 @@ impl Modes {
         core.node_share = view.share;
         let change = (old.nodes != view.nodes || old.share != view.share).then(|| {
             self.redirects.on_change(core, view);
-            let is_upset = self.upsets.on_change(core, &old, view);
-            self.outdated.on_change(core, (&old, view), is_upset)
+            self.outdated.on_change(core, &old, view)
         });
         self.publish_changes(core, &old);
         self.notify_of_changes(core, &old);
@@ -68,7 +64,6 @@ impl Modes {
     pub(crate) fn end_session(&mut self, session: SessionId) {
         self.redirects.end_session(session);
         self.outdated.forget(session);
-        self.upsets.end_session(session);
         self.notices.end_session(session);
         self.watchers.remove(&session);
     }

@@ -82,12 +82,9 @@ impl Modes {
                 "ERR one of several nodes cannot be flushed in a transaction: send the flush alone",
             );
         }
-        if flags.contains(Flags::REPLAYING) {
-            return None;
-        }
-        let has_missed = self.outdated.take_missed_upset(session);
-        let is_news = self.upsets.inform(core, session);
-        (has_missed || is_news).then_some(OTHER_KEYS)
+        let is_due =
+            !flags.contains(Flags::REPLAYING) && self.outdated.take_missed_failure(session);
+        is_due.then_some(OTHER_KEYS)
     }
 
     fn own_part(&mut self, core: &Core, call: Call<'_>, what: FanOut) -> Part {

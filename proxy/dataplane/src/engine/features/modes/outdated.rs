@@ -7,6 +7,10 @@
 //! client knows then fails one such request. For libraries that would not learn from that, it
 //! answers for the new nodes too, because a key that comes twice does less harm than one that is
 //! missing.
+//!
+//! When a proxy fails, the others get its slots although nobody has planned that. A flush would
+//! then delete keys that the client expects elsewhere, so each older session is refused once. New
+//! ones are not: many clients read the slots on one connection, and flush on others.
 
 use super::libraries::{Follows, Library};
 use crate::clients::Port;
@@ -47,8 +51,8 @@ struct OldView {
     joined: Vec<Endpoint>,
     /// That there are fewer nodes.
     is_in_doubt: bool,
-    /// That the nodes are as before an [unplanned change](super::upsets).
-    has_missed_upset: bool,
+    /// That this node still has the share that it had before a proxy failed.
+    before_failure: Option<Share>,
     /// It has sent a key of a node that it cannot be redirected to, since it was last in doubt.
     is_misrouting: bool,
     /// A bit for each slot that it has used since the last change, by the slot's remainder.
@@ -95,12 +99,8 @@ impl Change {
 }
 
 impl Outdated {
-    pub(super) fn on_change(
-        &mut self,
-        core: &Core,
-        (old, new): (&Arc<View>, &View),
-        is_upset: bool,
-    ) -> Change {
+    pub(super) fn on_change(&mut self, core: &Core, old: &Arc<View>, new: &View) -> Change {
+        let before_failure = Some(old.share).filter(|it| !it.is_all() && !is_planned(old, new));
         let is_other = |node: &&Endpoint| Some(*node) != new.node.as_ref();
         let joined = new.nodes.iter().filter(is_other).filter(|node| !old.nodes.contains(node));
         let left_s =
@@ -112,13 +112,13 @@ impl Outdated {
                 slots: 0..0,
                 joined: Vec::new(),
                 is_in_doubt: false,
-                has_missed_upset: false,
+                before_failure: None,
                 is_misrouting: false,
                 used: 0,
             });
             view.slots = cover(old.share.slots(), view.slots.clone());
             view.is_in_doubt |= unknown_from_s.is_some();
-            view.has_missed_upset |= is_upset;
+            view.before_failure = view.before_failure.or(before_failure);
             view.joined.retain(|node| new.nodes.contains(node));
             view.joined.extend(joined.clone().cloned());
             view.used = 0;
@@ -142,6 +142,7 @@ impl Outdated {
     /// The session has sent a request that gets a redirect if another node has its slot.
     pub(super) fn on_routed(&mut self, session: SessionId, slot: u16, library: Library) {
         let Some(view) = self.sessions.get_mut(&session) else { return };
+        view.before_failure.take_if(|share| !share.has(slot));
         view.used |= 1 << (u32::from(slot) % u64::BITS);
         let needed = match library.follows {
             Follows::Any | Follows::Older => SLOTS_AS_EVIDENCE,
@@ -149,7 +150,6 @@ impl Outdated {
         };
         if view.used.count_ones() >= needed {
             (view.slots, view.is_in_doubt, view.is_misrouting) = (0..0, false, false);
-            view.has_missed_upset = false;
             view.joined.clear();
         }
     }
@@ -161,9 +161,9 @@ impl Outdated {
         }
     }
 
-    /// Whether the session was open during an unplanned change, and its client may not know.
-    pub(super) fn take_missed_upset(&mut self, session: SessionId) -> bool {
-        self.sessions.get_mut(&session).is_some_and(|it| std::mem::take(&mut it.has_missed_upset))
+    /// Whether the session's client may not know that a proxy has failed. It is told only once.
+    pub(super) fn take_missed_failure(&mut self, session: SessionId) -> bool {
+        self.sessions.get_mut(&session).and_then(|it| it.before_failure.take()).is_some()
     }
 
     /// One of these slots that the client may wrongly expect here. It is told only once, because it
@@ -211,6 +211,12 @@ impl Outdated {
         }
         is_due
     }
+}
+
+/// Whether proxies have only stopped, which they announce, or joined at the end of the list.
+fn is_planned(old: &View, new: &View) -> bool {
+    let stays = |node: &&Endpoint| new.nodes.contains(node) || !new.stopping.contains(node);
+    old.nodes.iter().filter(stays).enumerate().all(|(at, node)| new.nodes.get(at) == Some(node))
 }
 
 /// The smallest range that includes both.
