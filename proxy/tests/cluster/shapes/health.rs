@@ -64,7 +64,10 @@ fn assert_all_chinese(member: &str) {
     let status = String::from_utf8(status.expect("it runs").stdout).expect("it is UTF-8");
     let problems = status.lines().filter(|line| line.contains(|it| ('一'..='龥').contains(&it)));
     let prose: String = problems.flat_map(|line| line.split('`').step_by(2)).collect();
-    let words = prose.split(|it: char| !it.is_ascii_lowercase());
+    // A note that a proxy is behind for a moment has its token.
+    let is_token = |part: &&str| part.len() == 32 && part.chars().all(|it| it.is_ascii_hexdigit());
+    let parts = prose.split(['(', ')']).filter(|part| !is_token(part));
+    let words = parts.flat_map(|part| part.split(|it: char| !it.is_ascii_lowercase()));
     let english: Vec<_> = words.filter(|word| !["", "warning", "note"].contains(word)).collect();
     assert!(prose.contains("槽") && english.is_empty(), "{english:?} in {status}");
 }
