@@ -175,8 +175,8 @@ fn product(state: &State) -> String {
 /// The newest list among the proxies that follow a leader.
 async fn ask_others(state: &State, list: &Peers) -> Option<Peers> {
     let (path, mut asks) = (format!("/api/proxy/peers/{}", product(state)), JoinSet::new());
-    for address in list.admin_addrs.iter().filter(|it| **it != state.facts.admin_addr).cloned() {
-        let request = Request::get(&path);
+    for address in list.admin_addrs.iter().filter(|it| **it != state.facts.admin_addr) {
+        let (address, request) = (address.clone(), Request::get(&path));
         asks.spawn(timeout(PROBE_TIMEOUT, async move {
             let response = send(&address, request, Vec::new()).await.ok();
             let body = response.filter(|it| it.status() == StatusCode::OK)?.into_body();
