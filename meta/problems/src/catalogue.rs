@@ -215,6 +215,12 @@ table! { (Severity, Effect, Remedy);
         "{names} cannot be resolved at {proxies} ({reason}), where the last known addresses stay in use. Check the \
          name server: no server can be found at a new address"
         "{proxies} 无法解析 {names}（{reason}），仍在使用已知的最后地址。请检查域名服务器：目前无法在新地址上找到服务器";
+    AdminPortsUnreached { proxies, addresses } Risk None None
+        "{proxies} cannot reach the admin ports of other proxies at {addresses}. A proxy that is then cut off from the \
+         metadata group shows old nodes on its cluster and Sentinel ports, so listings and flushes miss keys. Check \
+         the firewall, admin_addr and --host-admin"
+        "{proxies} 无法访问其他代理位于 {addresses} 的管理端口。此时若某个代理与元数据组断开，它的集群端口和哨兵端口会\
+         显示过时的节点，导致列举和清空操作遗漏键。请检查防火墙、admin_addr 和 --host-admin";
     ServerTwice { server, group, other, other_group } Risk None CheckServer
         "{server} of group {group} and {other} of group {other_group} lead to one server: slots cannot move, and no \
          server can be synced or promoted there. Correct the host names, or remove the wrong address from its group"

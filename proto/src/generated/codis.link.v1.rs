@@ -205,6 +205,9 @@ pub struct Stats {
     /// Its setting `proxy_machine`.
     #[prost(string, tag = "42")]
     pub machine: ::prost::alloc::string::String,
+    /// The entries of `Peers.admin_addrs` that it cannot reach, at most 64.
+    #[prost(string, repeated, tag = "43")]
+    pub unreached_admin_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A server that cannot keep up with its requests.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -29,6 +29,13 @@ use tracing::info;
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The pauses between checks of the other proxies' admin ports: usually, and after a failure.
+const CHECK_PAUSE: Duration = Duration::from_secs(30);
+const RECHECK_PAUSE: Duration = Duration::from_secs(1);
+
+/// See `Stats.unreached_admin_addrs`.
+const UNREACHED_MAX: usize = 64;
+
 /// How long clients in cluster mode and in Sentinel mode get at least to leave a proxy that stops.
 const NOTICE: Duration = Duration::from_secs(1);
 
@@ -64,6 +71,8 @@ pub(super) struct Known {
     listed: Listed,
     /// Those on the list that have refused the last probe.
     unreachable: Vec<Peer>,
+    /// The admin ports that have failed the last two checks.
+    unreached_admin_addrs: Vec<String>,
     /// What the shards were told last.
     view: Option<Arc<View>>,
 }
@@ -116,6 +125,11 @@ impl State {
         let known = self.peers.lock();
         let place = known.listed.list.peers.iter().position(|peer| *peer == self.facts.peer);
         place.filter(|_| !known.listed.is_persisted).map_or(0, |place| place as u32 + 1)
+    }
+
+    /// See [`check_admin_ports`].
+    pub(super) fn unreached_admin_addrs(&self) -> Vec<String> {
+        self.peers.lock().unreached_admin_addrs.clone()
     }
 
     /// How long the proxy should go on serving after it has announced that it stops.
@@ -172,19 +186,60 @@ fn product(state: &State) -> String {
     xauth(&[&state.config().product_name])
 }
 
+/// Finds the proxies that could not be asked without a leader, so that `status` names them
+/// beforehand. One that has died leaves the list before it fails a second check.
+pub(super) async fn check_admin_ports(state: Arc<State>, mut lists: watch::Receiver<Listed>) {
+    let mut failed_before: Vec<String> = Vec::new();
+    while shows_others(&state.facts.peer) {
+        let addresses = lists.borrow().list.admin_addrs.clone();
+        let answers = ask(&state, &addresses).await.into_iter();
+        let failed = answers.filter(|(_, answer)| answer.is_none()).map(|(address, _)| address);
+        let failed: Vec<String> = failed.collect();
+        let twice = failed.iter().filter(|it| failed_before.contains(it)).take(UNREACHED_MAX);
+        state.peers.lock().unreached_admin_addrs = twice.cloned().collect();
+        failed_before = failed;
+        sleep(RECHECK_PAUSE).await;
+        if failed_before.is_empty() {
+            let changed = lists.wait_for(|listed| listed.list.admin_addrs != addresses);
+            if let Ok(Err(_link_has_ended)) = timeout(CHECK_PAUSE, changed).await {
+                return;
+            }
+        }
+    }
+}
+
 /// The newest list among the proxies that follow a leader.
 async fn ask_others(state: &State, list: &Peers) -> Option<Peers> {
-    let (path, mut asks) = (format!("/api/proxy/peers/{}", product(state)), JoinSet::new());
-    for address in list.admin_addrs.iter().filter(|it| **it != state.facts.admin_addr) {
-        let (address, request) = (address.clone(), Request::get(&path));
-        asks.spawn(timeout(PROBE_TIMEOUT, async move {
-            let response = send(&address, request, Vec::new()).await.ok();
-            let body = response.filter(|it| it.status() == StatusCode::OK)?.into_body();
-            Peers::decode(to_bytes(body, BODY_BYTES_MAX).await.ok()?).ok()
-        }));
-    }
-    let lists = asks.join_all().await.into_iter().flatten().flatten();
+    let lists = ask(state, &list.admin_addrs).await.into_iter().filter_map(|(_, answer)| answer);
     lists.filter(|list| list.number > 0).max_by_key(|list| list.number)
+}
+
+/// Asks the other proxies for the leader's list. It is empty for a proxy that has none, and `None`
+/// if no proxy of this product answers.
+async fn ask(state: &State, admin_addrs: &[String]) -> Vec<(String, Option<Peers>)> {
+    let (path, mut asks) = (format!("/api/proxy/peers/{}", product(state)), JoinSet::new());
+    for address in admin_addrs.iter().filter(|it| **it != state.facts.admin_addr).cloned() {
+        let request = Request::get(&path);
+        asks.spawn(async move {
+            let answer = timeout(PROBE_TIMEOUT, async {
+                let response = send(&address, request, Vec::new()).await.ok()?;
+                match response.status() {
+                    StatusCode::OK => {
+                        let body = to_bytes(response.into_body(), BODY_BYTES_MAX).await.ok()?;
+                        Peers::decode(body).ok()
+                    }
+                    // Release 0.4 lacks the page.
+                    StatusCode::SERVICE_UNAVAILABLE | StatusCode::NOT_FOUND => {
+                        Some(Peers::default())
+                    }
+                    _ => None,
+                }
+            });
+            let answer = answer.await.ok().flatten();
+            (address, answer)
+        });
+    }
+    asks.join_all().await
 }
 
 /// The other proxies in the list that accept no connection.

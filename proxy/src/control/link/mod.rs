@@ -287,6 +287,7 @@ impl Link {
         tokio::spawn(scripts::install(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(stats::report(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(peers::follow(Arc::clone(state), self.shared.peers.subscribe()));
+        tokio::spawn(peers::check_admin_ports(Arc::clone(state), self.shared.peers.subscribe()));
     }
 
     /// The proxies that serve clients, as the leader has listed them last.

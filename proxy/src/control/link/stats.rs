@@ -101,6 +101,7 @@ async fn count(state: &State) -> wire::Stats {
         overloads: load::overloads(snapshot.shards.iter().flat_map(|shard| &shard.overloads)),
         refused_connections: refused_connections(&snapshot.shards),
         unresolved_names: state.names.failures().into_iter().take(UNRESOLVED_MAX).collect(),
+        unreached_admin_addrs: state.unreached_admin_addrs(),
         kept_authentication: state.source.kept(),
         slot_loads: slot_loads(&snapshot.shards),
         commands: snapshot.totals.commands.iter().map(command).collect(),

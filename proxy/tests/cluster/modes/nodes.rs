@@ -5,7 +5,9 @@ use super::{
 };
 use crate::bed::{Bed, PROXY};
 use crate::members::leader;
-use codis_testbed::{Client, ProxyOptions, Relay, Value, converges, encode, eventually, sized};
+use codis_testbed::{
+    Client, ProxyOptions, Relay, Value, converges, encode, eventually, free_port, sized,
+};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::thread;
@@ -277,6 +279,26 @@ fn a_proxy_that_is_cut_off_from_the_leader_shows_the_same_nodes_as_the_others() 
     relay.set_refuse(false);
     nodes.push(cut);
     await_masters(&nodes);
+}
+
+#[test]
+fn status_names_a_proxy_that_the_others_could_not_ask_for_the_nodes() {
+    let (bed, mut nodes) = start(1);
+    let (port, admin) = (free_port(), free_port());
+    let firewall = Relay::to(&format!("127.0.0.1:{admin}"));
+    firewall.set_refuse(true);
+    let mut options = bed.proxy_options();
+    options.ports = Some((port, admin));
+    options.args.push(format!("--host-admin={}", firewall.address()));
+    join_with(options, &mut nodes);
+    let problem = format!(
+        "{} cannot reach the admin ports of other proxies at {}.",
+        nodes[0].proxy.address(),
+        firewall.address()
+    );
+    eventually("it is named", || bed.admin.run("--json status").contains(&problem));
+    firewall.set_refuse(false);
+    eventually("it is over", || !bed.admin.run("--json status").contains("AdminPortsUnreached"));
 }
 
 #[test]

@@ -215,6 +215,7 @@ impl Registry {
                 refused_connections: stats.refused_connections.clone(),
                 overloads: stats.overloads.clone(),
                 unresolved_names: stats.unresolved_names.clone(),
+                unreached_admin_addrs: stats.unreached_admin_addrs.clone(),
                 ..*stats
             };
             (*unix_ms, stats)

@@ -4,10 +4,10 @@
 mod choice;
 mod doubts;
 mod losses;
-mod names;
 mod outage;
 mod overload;
 mod parts;
+mod reach;
 mod syncs;
 
 use std::collections::{BTreeMap, HashSet};
@@ -23,8 +23,8 @@ use pb::Presence;
 use crate::clock::time_text;
 pub(super) use doubts::doubts;
 pub(super) use losses::losses;
-pub(super) use names::unresolved;
 pub(super) use parts::with_parts;
+pub(super) use reach::{unreached_admin_ports, unresolved};
 pub(super) use syncs::Syncs;
 
 /// How many names a problem lists at most.
