@@ -23,6 +23,10 @@ impl Requests {
     }
 
     fn append(&mut self, other: Requests) {
+        if self.starts.is_empty() {
+            *self = other;
+            return;
+        }
         let length = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
         self.starts.extend(other.starts.into_iter().map(|start| length + start));

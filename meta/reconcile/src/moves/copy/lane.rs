@@ -1,7 +1,7 @@
 //! A target of copies, and its pending writes.
 
 use codis_conventions::server_errors::Condition;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use codis_problems::reason;
@@ -27,6 +27,12 @@ const EXPANSION_MAX: u64 = 64;
 /// A target that is nearly full is measured after this many bytes.
 const MEASURE_BYTES_MIN: u64 = 8 << 10;
 
+/// The most batches that a target has yet to answer, and their size if there are several. They keep
+/// it busy during a round trip, and while the mover waits for a core. Its own clients do not queue
+/// behind them, because a server reads a little from each connection in turn.
+const AHEAD_MAX: usize = 8;
+const AHEAD_BYTES_MAX: usize = 4 << 20;
+
 /// See the module documentation.
 pub(super) struct Lane<'p, C> {
     pub(super) place: &'p GroupMaster,
@@ -37,8 +43,8 @@ pub(super) struct Lane<'p, C> {
     pub(super) window: Window,
     /// Keys from a snapshot, to send next.
     pub(super) batches: Vec<Batch>,
-    /// The last batch that was sent, if its answers have not been read.
-    sent: Option<Batch>,
+    /// The batches whose answers have not been read, oldest first. All are for one database.
+    sent: VecDeque<Batch>,
     /// The writes to send after them.
     pub(super) writes: Vec<(u32, Request)>,
     /// The large keys of which writes are pieces, by position, if the target may evict them.
@@ -69,7 +75,7 @@ impl<'p, C: Connection> Lane<'p, C> {
             is_saved: false,
             window: Window::default(),
             batches: Vec::new(),
-            sent: None,
+            sent: VecDeque::new(),
             writes: Vec::new(),
             piece_of: BTreeMap::new(),
             pieces: Pieces::default(),
@@ -82,7 +88,7 @@ impl<'p, C: Connection> Lane<'p, C> {
 
     /// Whether the target has confirmed everything.
     pub(super) fn is_empty(&self) -> bool {
-        self.batches.is_empty() && self.sent.is_none() && self.writes.is_empty()
+        self.batches.is_empty() && self.sent.is_empty() && self.writes.is_empty()
     }
 
     /// Adds a write to a large key.
@@ -128,7 +134,7 @@ impl<'p, C: Connection> Lane<'p, C> {
     /// Sends everything that is pending. Returns the keys that already existed. An error includes
     /// the group.
     ///
-    /// The answers to the last batch are left for the next call, unless `ends`, so that the target
+    /// The answers to the last batches are left for later calls, unless `ends`, so that the target
     /// always has something to do.
     pub(super) async fn send(
         &mut self,
@@ -165,25 +171,33 @@ impl<'p, C: Connection> Lane<'p, C> {
         }
         self.foreign_counts.add(database, batch.keys);
         batch.end(&self.foreign_counts.tell_of(database, now));
-        let mut before = self.sent.take();
-        if before.as_ref().is_some_and(|before| before.database != database) {
-            self.read(before.take(), there).await?;
+        if self.sent.back().is_some_and(|before| before.database != database) {
+            self.confirm(there).await?;
         }
         self.window.add(batch.requests().0.len() as u64);
         self.link.send_ahead(database, batch.requests(), STEP_MAX).await?;
-        self.read(before, there).await?;
-        self.sent = Some(batch);
+        self.sent.push_back(batch);
+        while self.is_far_ahead() {
+            self.read_oldest(there).await?;
+        }
         Ok(())
     }
 
-    /// Reads the answers to the last batch.
-    async fn confirm(&mut self, there: &mut Vec<Named>) -> Result<(), Trouble> {
-        let sent = self.sent.take();
-        self.read(sent, there).await
+    fn is_far_ahead(&self) -> bool {
+        let bytes: usize = self.sent.iter().map(|batch| batch.requests().0.len()).sum();
+        self.sent.len() > AHEAD_MAX || (self.sent.len() > 1 && bytes > AHEAD_BYTES_MAX)
     }
 
-    async fn read(&mut self, batch: Option<Batch>, there: &mut Vec<Named>) -> Result<(), Trouble> {
-        let Some(batch) = batch else { return Ok(()) };
+    /// Reads the answers to all batches.
+    async fn confirm(&mut self, there: &mut Vec<Named>) -> Result<(), Trouble> {
+        while !self.sent.is_empty() {
+            self.read_oldest(there).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_oldest(&mut self, there: &mut Vec<Named>) -> Result<(), Trouble> {
+        let Some(batch) = self.sent.pop_front() else { return Ok(()) };
         let answers = self.link.answers(batch.requests().1, STEP_MAX).await?;
         let keys =
             batch.read(&answers).map_err(|(key, why)| self.link.refused(&copy_of(&key), &why))?;
