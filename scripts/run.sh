@@ -17,8 +17,10 @@ if [ -z "$program" ]; then
     # By default only the data plane is optimised; PROFILE=release optimises the rest too.
     profile=${PROFILE:-dev}
     echo "building (this takes some minutes the first time)"
+    # This cluster has no TLS, so its libraries need no optimising.
     CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false setpriv --pdeathsig TERM -- \
         cargo build --profile "$profile" --locked --no-default-features \
+        --config=profile.dev.package.{ring,rustls}.opt-level=0 \
         --bin codis-proxy --bin codis-admin --bin codis-loadtest
     program=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}/codis-loadtest
 fi

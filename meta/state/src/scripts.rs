@@ -4,8 +4,9 @@
 //! [`Library`] in memory, and sends its news to the others. Libraries may get the same news several
 //! times and in any order: a script is in a library if its stamp is later than the last flush.
 
+use ahash::AHashMap;
 use codis_proto::link::v1 as wire;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The SHA-1 digest of a script.
@@ -95,7 +96,7 @@ struct Place {
 pub struct Library {
     /// By [`Script::loaded`].
     shelves: [Shelf; 2],
-    places: HashMap<Digest, Place>,
+    places: AHashMap<Digest, Place>,
     flushed: u64,
     /// The latest stamp of a script.
     latest: u64,
