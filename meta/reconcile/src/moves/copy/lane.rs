@@ -312,17 +312,14 @@ fn copy_of(key: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use codis_client::Socket;
     use codis_testbed::Redis;
 
     use super::super::super::tests::{Parts, state_of};
     use super::*;
 
-    #[tokio::test]
-    async fn a_target_without_keys_gets_a_request_to_keep_the_connection_open() {
-        let server = Redis::start();
-        let parts = Parts::new(&state_of([server.address(), server.address()]));
-        let mover = parts.mover();
-        let place = GroupMaster {
+    fn place_of(server: &Redis) -> GroupMaster {
+        GroupMaster {
             group: 2,
             address: server.address(),
             run_id: String::new(),
@@ -330,10 +327,43 @@ mod tests {
             guarded: false,
             acks: 0,
             held: false,
-        };
-        let link = mover.open(&place).await.expect("it answers");
+        }
+    }
+
+    async fn lane_to(place: &GroupMaster) -> Lane<'_, Socket> {
+        let parts = Parts::new(&state_of([place.address.clone(), place.address.clone()]));
+        let mover = parts.mover();
+        let link = mover.open(place).await.expect("it answers");
         let file = mover.files.take().expect("there are enough");
-        let mut lane = Lane::new(&place, (link, file), 1, Counters::default());
+        Lane::new(place, (link, file), 1, Counters::default())
+    }
+
+    #[tokio::test]
+    async fn several_batches_are_on_their_way_and_each_key_that_existed_is_named_once() {
+        let server = Redis::start();
+        let place = place_of(&server);
+        let mut lane = lane_to(&place).await;
+        server.client().run("MSET k11 old k12 old");
+        let (mut there, mut ahead) = (Vec::new(), Vec::new());
+        for number in 0..14 {
+            let mut batch = Batch::default();
+            let bytes = if number == 10 { AHEAD_BYTES_MAX } else { 1 };
+            batch.text(format!("k{number}").as_bytes(), &vec![b'x'; bytes]);
+            lane.batches.push(batch);
+            there.extend(lane.send(Duration::ZERO, 2, false).await.expect("it is sent"));
+            ahead.push(lane.sent.len());
+        }
+        assert_eq!(ahead, [1, 2, 3, 4, 5, 6, 7, 8, 8, 8, 1, 1, 2, 3]);
+        there.extend(lane.send(Duration::ZERO, 2, true).await.expect("it is confirmed"));
+        assert_eq!(there, ["k11", "k12"].map(|key| (0, key.as_bytes().to_vec())));
+        assert!(lane.is_empty() && lane.foreign_counts.counts().eq([(0, 12)]));
+    }
+
+    #[tokio::test]
+    async fn a_target_without_keys_gets_a_request_to_keep_the_connection_open() {
+        let server = Redis::start();
+        let place = place_of(&server);
+        let mut lane = lane_to(&place).await;
         let pings = || server.client().run("INFO commandstats").text().contains("cmdstat_ping");
         let before = pings();
         assert!(lane.send(Duration::from_secs(1), 2, true).await.is_ok());
