@@ -127,9 +127,9 @@ pub(crate) struct Verify {
 /// What to do with keys that already exist in the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnConflict {
-    /// Stop the import, and report the key
+    /// Stop, and report the key
     Stop,
-    /// Keep the key as it is, and ignore later writes to it in the source
+    /// Keep the key as it is; an import also ignores later writes to it
     Skip,
     /// Replace the key
     Replace,
