@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# `make bench`: bench.sh [shapes|latency|connections|memory]. Compares the proxy with the installed
-# peers. The tables are printed and saved in bench/results/. The default part, the shapes of load,
-# also replaces its tables in docs/performance.md and README.md if Predixy is installed. QUICK=1
-# only checks that a part works.
+# `make bench`: bench.sh [shapes|latency|connections|memory|shards]. Compares the proxy with the
+# installed peers. The tables are printed and saved in bench/results/. The default part, the shapes
+# of load, also replaces its tables in docs/performance.md and README.md if Predixy is installed.
+# QUICK=1 only checks that a part works.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -77,8 +77,9 @@ connections)
     options=(--rounds "$(size 5 1)")
     ;;
 memory) options=() ;;
+shards) options=(--rounds "$(size 21 1)") ;;
 *)
-    echo "error: there is no part '$part', only shapes, latency, connections and memory" >&2
+    echo "error: there is no part '$part', only shapes, latency, connections, memory and shards" >&2
     exit 2
     ;;
 esac
