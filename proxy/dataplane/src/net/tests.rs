@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 const SMALL: RingConfig =
@@ -48,6 +49,7 @@ with_both_drivers! {
     a_listener_takes_connections_until_it_is_stopped
     a_stopped_listener_leaves_all_connections_to_its_successor
     a_flood_of_connections_is_accepted_over_several_turns
+    requests_that_have_arrived_together_share_a_turn
     an_eventfd_wakes_the_ring_again_and_again
     a_finished_socket_signals_its_end_and_drops_input_until_its_peer_closes
     a_finished_socket_is_closed_when_its_peer_does_not_close_in_time
@@ -57,6 +59,13 @@ fn pair() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let ours = TcpStream::connect(listener.local_addr().expect("bound")).expect("connects");
     (ours, listener.accept().expect("accepts").0)
+}
+
+/// Sockets with as many buffers and completions as a shard has.
+fn of_full_size(driver: &Driver) -> Sockets {
+    let full = Driver::Uring(RingConfig::default());
+    let driver = if matches!(driver, Driver::Uring(_)) { &full } else { driver };
+    Sockets::new(driver, 1).expect("sockets")
 }
 
 fn segment(bytes: &[u8]) -> Segment {
@@ -212,7 +221,7 @@ fn a_busy_socket_is_passed_on_in_bounded_turns_whatever_its_receiver_takes(drive
 
 fn awaiting_more_than_a_socket_holds_never_blocks_its_sender(driver: &Driver) {
     const BYTES: usize = 40 << 20;
-    let (tcp, unix) = (pair(), std::os::unix::net::UnixStream::pair().expect("sockets"));
+    let (tcp, unix) = (pair(), UnixStream::pair().expect("sockets"));
     let pairs: [(OwnedFd, OwnedFd); 2] =
         [(tcp.0.into(), tcp.1.into()), (unix.0.into(), unix.1.into())];
     for (ours, theirs) in pairs {
@@ -421,10 +430,7 @@ fn a_stopped_listener_leaves_all_connections_to_its_successor(driver: &Driver) {
 }
 
 fn a_flood_of_connections_is_accepted_over_several_turns(driver: &Driver) {
-    // With room for more completions than connections may be accepted.
-    let roomy = Driver::Uring(RingConfig::default());
-    let driver = if matches!(driver, Driver::Uring(_)) { &roomy } else { driver };
-    let mut sockets = Sockets::new(driver, 1).expect("sockets");
+    let mut sockets = of_full_size(driver);
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound");
     let connect = |_| TcpStream::connect(address).expect("connects");
@@ -440,6 +446,24 @@ fn a_flood_of_connections_is_accepted_over_several_turns(driver: &Driver) {
             all == clients.len()
         },
     );
+}
+
+fn requests_that_have_arrived_together_share_a_turn(driver: &Driver) {
+    let mut sockets = of_full_size(driver);
+    let connect = |number| {
+        // Unlike with TCP, bytes have always arrived when a write returns.
+        let (ours, theirs) = UnixStream::pair().expect("a pair");
+        sockets.add(theirs.into(), FIRST + number);
+        ours
+    };
+    let mut clients: Vec<UnixStream> = (0..100).map(connect).collect();
+    sockets.wait(Some(Duration::ZERO)).expect("waits");
+    sockets.reap(|_| {});
+    clients.iter_mut().for_each(|client| client.write_all(b"x").expect("writes"));
+    let mut received = 0;
+    sockets.wait(None).expect("waits");
+    sockets.reap(|event| received += usize::from(matches!(event, Event::Received { .. })));
+    assert_eq!(received, clients.len());
 }
 
 fn an_eventfd_wakes_the_ring_again_and_again(driver: &Driver) {

@@ -16,6 +16,9 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::ptr::null_mut;
 use std::time::Duration;
 
+/// A turn with fewer completions asks for more. Twice as many still find a receive buffer each.
+const GATHER_BELOW: usize = 128;
+
 /// The size of a ring.
 #[derive(Debug, Clone)]
 pub struct RingConfig {
@@ -152,6 +155,7 @@ impl<B: StableBytes> Ring<B> {
             .setup_single_issuer()
             .setup_coop_taskrun()
             .setup_defer_taskrun()
+            .setup_taskrun_flag()
             .setup_submit_all()
             .setup_cqsize(config.completions)
             .build(config.submissions)?;
@@ -491,10 +495,27 @@ impl<B: StableBytes> Ring<B> {
     /// The kernel's error, except for a timeout or a signal.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.buffers.publish();
-        if !self.closed.is_empty() || !self.readable.is_empty() {
-            return self.submit_and_wait(Some(Duration::ZERO));
+        let has_work = !self.closed.is_empty() || !self.readable.is_empty();
+        self.submit_and_wait(if has_work { Some(Duration::ZERO) } else { timeout })?;
+        self.gather();
+        Ok(())
+    }
+
+    /// Completes the other operations that are ready, without waiting, so that their requests share
+    /// sends. Since Linux 6.13, a wait completes 20 to 40 of them (`IO_LOCAL_TW_DEFAULT_MAX`), and
+    /// only one after a sleep.
+    fn gather(&mut self) {
+        let mut before = 0;
+        while self.ring.submission().taskrun() {
+            let count = self.ring.completion().len();
+            // Asking for as many as there are cannot block, and allows as many again. The next
+            // turn's submission reports an error.
+            if count == before || count >= GATHER_BELOW || self.ring.submit_and_wait(count).is_err()
+            {
+                return;
+            }
+            before = count;
         }
-        self.submit_and_wait(timeout)
     }
 
     fn submit_and_wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
