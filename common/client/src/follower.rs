@@ -145,7 +145,11 @@ impl<C: Connection> Follower<C> {
         loop {
             let next_duty = self.attend().await?;
             let asked = self.connection.now();
-            let wait = until.saturating_sub(asked).min(next_duty);
+            let wait = match self.shutdown.noticed_at {
+                // Only waiting shows that the server is quiet, and some callers never wait.
+                Some(_) => next_duty,
+                None => until.saturating_sub(asked).min(next_duty),
+            };
             let bytes =
                 self.connection.receive(wait.min(self.timeouts.silence - self.silent)).await?;
             let now = self.connection.now();
@@ -270,6 +274,15 @@ mod tests {
         drop(server);
         assert_eq!(follower.receive(Duration::MAX).await.expect("it has arrived"), b"last");
         assert!(matches!(follower.fill(Duration::MAX).await, Err(FollowError::Lost(_))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_that_never_waits_leaves_a_quiet_server_that_shuts_down() {
+        let behind = Start::Behind { id: "a".into(), offset: 7 };
+        let (follower, _server) = follow(behind, "+OK\r\n+CONTINUE\r\n").await;
+        let mut follower = follower.expect("it continues");
+        follower.shutdown.noticed_at = Some(follower.connection.now());
+        assert!(matches!(follower.fill(Duration::ZERO).await, Err(FollowError::ShuttingDown)));
     }
 
     async fn dial(server: &Redis) -> [Socket; 2] {

@@ -123,6 +123,16 @@ impl Socket {
             _ => Ok(()),
         }
     }
+
+    /// Reads without waiting. A timeout of zero would wait for the timer's next millisecond.
+    async fn read_available(&mut self) -> io::Result<()> {
+        tokio::select! {
+            biased;
+            read = self.read() => read,
+            // The runtime checks its sockets meanwhile.
+            () = tokio::task::yield_now() => Ok(()),
+        }
+    }
 }
 
 impl Connection for Socket {
@@ -148,8 +158,10 @@ impl Connection for Socket {
         self.input.drain(..self.at);
         self.at = 0;
         if self.input.is_empty() {
-            let Ok(read) = timeout(limit, self.read()).await else { return Ok(Vec::new()) };
-            read?;
+            match limit.is_zero() {
+                true => self.read_available().await?,
+                false => timeout(limit, self.read()).await.unwrap_or(Ok(()))?,
+            }
         }
         Ok(std::mem::take(&mut self.input))
     }
@@ -162,4 +174,23 @@ pub(crate) async fn within<T>(
     let Some(limit) = limit else { return work.await };
     let silent = |_| io::Error::new(io::ErrorKind::TimedOut, NoAnswer(limit));
     timeout(limit, work).await.map_err(silent)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_receive_with_a_timeout_of_zero_takes_no_time() {
+        let (ours, mut server) = tokio::io::duplex(64);
+        let mut socket = Socket::new(Box::new(ours), None);
+        let between_ticks = Duration::from_micros(100);
+        tokio::time::advance(between_ticks).await;
+        assert_eq!(socket.receive(Duration::ZERO).await.expect("it is open"), b"");
+        assert_eq!(socket.now(), between_ticks);
+        server.write_all(b"write").await.expect("it has room");
+        drop(server);
+        assert_eq!(socket.receive(Duration::ZERO).await.expect("it has arrived"), b"write");
+        assert!(socket.receive(Duration::ZERO).await.is_err());
+    }
 }

@@ -42,6 +42,9 @@ return info";
 const MORE_FROM: usize = 8 << 10;
 const READ_MAX: usize = 64 << 20;
 
+/// The shortest wait. Timers round it up to their next millisecond.
+pub(super) const WAIT_MIN: Duration = Duration::from_micros(1);
+
 /// Longer arguments are skipped: they are values, which are read from the server when needed.
 const ARGUMENT_BYTES_MAX: u64 = 1 << 20;
 
@@ -183,7 +186,7 @@ impl<C: Connection> KeyFollower<C> {
             if count < MORE_FROM || read >= READ_MAX {
                 return Ok(());
             }
-            timeout = Duration::ZERO;
+            timeout = WAIT_MIN;
         }
     }
 }

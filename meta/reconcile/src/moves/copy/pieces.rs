@@ -8,7 +8,7 @@ use codis_problems::reason;
 
 use super::super::big::{Means, Mirror, PIECE, known};
 use super::super::board::StepResult;
-use super::super::follow::{offset_in, offset_question};
+use super::super::follow::{WAIT_MIN, offset_in, offset_question};
 use super::super::keys::{Measured, Named};
 use super::super::link::CALL_MAX;
 use super::super::memory::Ranks;
@@ -227,7 +227,8 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         target.begin(named.0, vec![b"SET".to_vec(), key()], length).await?;
         let mut sent = 0;
         while sent < length {
-            self.read_written(Duration::ZERO).await?;
+            // This pauses unless writes arrive. Pieces without a pause delay the servers' clients.
+            self.read_written(WAIT_MIN).await?;
             if !self.large.contains_key(named) || self.mover.net.now() >= self.late {
                 // The rest of the command will not be sent.
                 target.lost(reason!(CommandCancelled {}));
