@@ -4,9 +4,9 @@ use super::super::usage::Usage;
 use crate::redis::resp::{self, Reader};
 use codis_client::{Request, Value};
 
-/// How many strings one MSETNX creates. It takes about 0.1 ms, during which the server cannot serve
-/// others.
-const TEXTS_MAX: usize = 64;
+/// How many strings one MSETNX creates. Valkey prefetches the memory for this many keys at once
+/// (`prefetch-batch-max-size`), and further ones cost it a cache miss each.
+const TEXTS_MAX: usize = 16;
 
 /// Encoded requests, and where each begins.
 #[derive(Debug, Default)]
