@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 /// The pause before each round of probes, and how long a proxy may take to accept one.
@@ -31,7 +31,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pauses between checks of the other proxies' admin ports: usually, and after a failure.
 const CHECK_PAUSE: Duration = Duration::from_secs(30);
-const RECHECK_PAUSE: Duration = Duration::from_secs(1);
+const RECHECK_PAUSE: Duration = Duration::from_secs(4);
+
+/// How long an admin port must fail before it is reported. A dead proxy leaves the list sooner. So
+/// does one that restarts, whose admin port is a random one meanwhile.
+const FAILING_MIN: Duration = Duration::from_secs(20);
 
 /// See `Stats.unreached_admin_addrs`.
 const UNREACHED_MAX: usize = 64;
@@ -53,6 +57,11 @@ impl Listed {
     pub(super) fn from_leader(list: Peers) -> Self {
         Self { list, is_current: true, is_persisted: false }
     }
+
+    /// Empty for an old list, which may name dead proxies.
+    fn current_admin_addrs(&self) -> Vec<String> {
+        if self.is_current { self.list.admin_addrs.clone() } else { Vec::new() }
+    }
 }
 
 /// Whether a proxy names other proxies to its clients while it serves.
@@ -71,7 +80,7 @@ pub(super) struct Known {
     listed: Listed,
     /// Those on the list that have refused the last probe.
     unreachable: Vec<Peer>,
-    /// The admin ports that have failed the last two checks.
+    /// The admin ports that have failed for [`FAILING_MIN`].
     unreached_admin_addrs: Vec<String>,
     /// What the shards were told last.
     view: Option<Arc<View>>,
@@ -187,24 +196,26 @@ fn product(state: &State) -> String {
 }
 
 /// Finds the proxies that could not be asked without a leader, so that `status` names them
-/// beforehand. One that has died leaves the list before it fails a second check.
-pub(super) async fn check_admin_ports(state: Arc<State>, mut lists: watch::Receiver<Listed>) {
-    let mut failed_before: Vec<String> = Vec::new();
+/// beforehand.
+pub(super) async fn check_admin_ports(state: Arc<State>, lists: watch::Receiver<Listed>) {
+    let mut failing_since: BTreeMap<String, Instant> = BTreeMap::new();
+    let mut answered_at: BTreeMap<String, Instant> = BTreeMap::new();
     while shows_others(&state.facts.peer) {
-        let addresses = lists.borrow().list.admin_addrs.clone();
-        let answers = ask(&state, &addresses).await.into_iter();
-        let failed = answers.filter(|(_, answer)| answer.is_none()).map(|(address, _)| address);
-        let failed: Vec<String> = failed.collect();
-        let twice = failed.iter().filter(|it| failed_before.contains(it)).take(UNREACHED_MAX);
-        state.peers.lock().unreached_admin_addrs = twice.cloned().collect();
-        failed_before = failed;
-        sleep(RECHECK_PAUSE).await;
-        if failed_before.is_empty() {
-            let changed = lists.wait_for(|listed| listed.list.admin_addrs != addresses);
-            if let Ok(Err(_link_has_ended)) = timeout(CHECK_PAUSE, changed).await {
-                return;
-            }
+        let mut addresses = lists.borrow().current_admin_addrs();
+        answered_at.retain(|_, at| at.elapsed() < CHECK_PAUSE);
+        addresses.retain(|address| !answered_at.contains_key(address));
+        let (before, now) = (std::mem::take(&mut failing_since), Instant::now());
+        for (address, answer) in ask(&state, &addresses).await {
+            let since = before.get(&address).copied().unwrap_or(now);
+            match answer {
+                Some(_) => answered_at.insert(address, now),
+                None => failing_since.insert(address, since),
+            };
         }
+        let lasting = failing_since.iter().filter(|(_, since)| now - **since >= FAILING_MIN);
+        state.peers.lock().unreached_admin_addrs =
+            lasting.map(|(address, _)| address.clone()).take(UNREACHED_MAX).collect();
+        sleep(RECHECK_PAUSE).await;
     }
 }
 
