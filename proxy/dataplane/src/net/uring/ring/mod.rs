@@ -1,23 +1,24 @@
-//! Sockets on one `io_uring`.
+//! The sockets of one `io_uring`, and the operations that their owner submits.
+
+mod completions;
+mod listeners;
 
 use super::StableBytes;
 use super::buffers::{Buffers, GROUP};
+#[cfg(doc)]
+use crate::net::Event;
+use crate::net::Token;
 use crate::net::direct::{End, Mode, PIECE_BYTES_MAX};
-use crate::net::{ACCEPTS_MAX, Event, Token};
-use io_uring::types::{CancelBuilder, Fd, SubmitArgs, Timespec};
-use io_uring::{IoUring, cqueue, opcode, squeue};
+use io_uring::types::{CancelBuilder, Fd};
+use io_uring::{IoUring, opcode, squeue};
+use listeners::Listener;
 use rustix::event::PollFlags;
 use rustix::net::SendFlags;
 use slab::Slab;
 use socket2::SockAddr;
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
-use std::ptr::null_mut;
-use std::time::Duration;
-
-/// A turn with fewer completions asks for more. Twice as many still find a receive buffer each.
-const GATHER_BELOW: usize = 128;
+use std::os::fd::{AsRawFd, OwnedFd};
 
 /// The size of a ring.
 #[derive(Debug, Clone)]
@@ -91,17 +92,6 @@ struct Socket<B> {
     closing: bool,
 }
 
-/// A socket that accepts connections.
-#[derive(Debug)]
-struct Listener {
-    /// `None` after it was told to stop.
-    fd: Option<OwnedFd>,
-    user: u64,
-    /// Pending accepts. Each takes one connection: a multishot accept would take thousands in one
-    /// turn.
-    accepts: usize,
-}
-
 /// The sockets of a shard. See the module's documentation.
 pub struct Ring<B: StableBytes> {
     // Dropped first: after that, the kernel does not touch the fields below.
@@ -172,47 +162,6 @@ impl<B: StableBytes> Ring<B> {
             batch: Vec::with_capacity(config.completions as usize),
             quiet: 0,
         })
-    }
-
-    /// Accepts connections from this listening socket.
-    pub fn listen(&mut self, listener: OwnedFd, user: u64) {
-        self.listeners.push(Listener { fd: Some(listener), user, accepts: 0 });
-        self.listen_again();
-    }
-
-    /// Makes the listeners accept connections again after [`Event::AcceptFailed`].
-    pub fn listen_again(&mut self) {
-        for place in 0..self.listeners.len() {
-            let listener = &mut self.listeners[place];
-            let Some(fd) = &listener.fd else { continue };
-            let entry = opcode::Accept::new(Fd(fd.as_raw_fd()), null_mut(), null_mut())
-                .flags(rustix::net::SocketFlags::CLOEXEC.bits() as i32)
-                .build()
-                .user_data(Op::Accept.data(place as Token));
-            for _ in std::mem::replace(&mut listener.accepts, ACCEPTS_MAX)..ACCEPTS_MAX {
-                self.push(entry.clone());
-            }
-        }
-    }
-
-    /// Stops accepting connections.
-    pub fn stop_listening(&mut self) {
-        for place in 0..self.listeners.len() {
-            let Some(fd) = self.listeners[place].fd.take() else { continue };
-            // One request for all: separate ones would each find the same accept.
-            let accepts = CancelBuilder::user_data(Op::Accept.data(place as Token)).all();
-            self.push(opcode::AsyncCancel2::new(accepts).build().user_data(Op::Cancel.data(0)));
-            // Queued accepts name the descriptor, so it stays open until the kernel has them. If
-            // this fails, the next turn's submission reports the error.
-            let _ = self.ring.submit();
-            drop(fd);
-        }
-    }
-
-    /// Whether an [`Event::Accepted`] may still follow.
-    #[must_use]
-    pub fn may_accept(&self) -> bool {
-        self.listeners.iter().any(|listener| listener.fd.is_some() || listener.accepts > 0)
     }
 
     /// Watches an eventfd. Each write to it causes one [`Event::Woken`] or more.
@@ -485,224 +434,6 @@ impl<B: StableBytes> Ring<B> {
             if self.ring.submit().is_err() {
                 std::thread::yield_now();
             }
-        }
-    }
-
-    /// Submits the pending operations and waits for a completion, for at most `timeout` (`None`: no
-    /// limit).
-    ///
-    /// # Errors
-    /// The kernel's error, except for a timeout or a signal.
-    pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        self.buffers.publish();
-        let has_work = !self.closed.is_empty() || !self.readable.is_empty();
-        self.submit_and_wait(if has_work { Some(Duration::ZERO) } else { timeout })?;
-        self.gather();
-        Ok(())
-    }
-
-    /// Completes the other operations that are ready, without waiting, so that their requests share
-    /// sends. Since Linux 6.13, a wait completes 20 to 40 of them (`IO_LOCAL_TW_DEFAULT_MAX`), and
-    /// only one after a sleep.
-    fn gather(&mut self) {
-        let mut before = 0;
-        while self.ring.submission().taskrun() {
-            let count = self.ring.completion().len();
-            // Asking for as many as there are cannot block, and allows as many again. The next
-            // turn's submission reports an error.
-            if count == before || count >= GATHER_BELOW || self.ring.submit_and_wait(count).is_err()
-            {
-                return;
-            }
-            before = count;
-        }
-    }
-
-    fn submit_and_wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        let completions = 1 + std::mem::take(&mut self.quiet);
-        let result = match timeout {
-            None => self.ring.submit_and_wait(completions),
-            Some(timeout) => {
-                let time = Timespec::new().sec(timeout.as_secs()).nsec(timeout.subsec_nanos());
-                let args = SubmitArgs::new().timespec(&time);
-                self.ring.submitter().submit_with_args(completions, &args)
-            }
-        };
-        match result {
-            Ok(_) => Ok(()),
-            Err(error) => match error.raw_os_error().map(rustix::io::Errno::from_raw_os_error) {
-                Some(
-                    rustix::io::Errno::TIME
-                    | rustix::io::Errno::INTR
-                    | rustix::io::Errno::BUSY
-                    | rustix::io::Errno::AGAIN,
-                ) => Ok(()),
-                _ => Err(error),
-            },
-        }
-    }
-
-    /// Passes all completions to `on_event`, in order.
-    #[inline]
-    pub fn reap(&mut self, mut on_event: impl FnMut(Event<'_, B>)) {
-        let mut batch = std::mem::take(&mut self.batch);
-        batch
-            .extend(self.ring.completion().map(|cqe| (cqe.user_data(), cqe.result(), cqe.flags())));
-        for (user_data, result, flags) in batch.drain(..) {
-            self.complete(user_data, result, flags, &mut on_event);
-        }
-        self.batch = batch;
-        for token in self.closed.drain(..) {
-            let socket = self.sockets.remove(token as usize);
-            on_event(Event::Closed { user: socket.user });
-        }
-        for token in std::mem::take(&mut self.rearm) {
-            if self.sockets.contains(token as usize) {
-                self.receive(token);
-            }
-        }
-    }
-
-    #[inline]
-    fn complete(
-        &mut self,
-        user_data: u64,
-        result: i32,
-        flags: u32,
-        on_event: &mut impl FnMut(Event<'_, B>),
-    ) {
-        let token = user_data as u32;
-        match Op::of(user_data) {
-            Some(Op::Receive) => self.received(token, result, flags, on_event),
-            Some(Op::Send) => self.sent(token, result, on_event),
-            Some(Op::Connect) => self.connected(token, result, on_event),
-            Some(Op::Accept) => self.accepted(token, result, on_event),
-            Some(Op::Wake) => {
-                on_event(Event::Woken);
-                self.watch_again();
-            }
-            Some(Op::Cancel) | None => {}
-        }
-    }
-
-    #[inline]
-    fn received(
-        &mut self,
-        token: Token,
-        result: i32,
-        flags: u32,
-        on_event: &mut impl FnMut(Event<'_, B>),
-    ) {
-        let socket = &mut self.sockets[token as usize];
-        let user = socket.user;
-        if !cqueue::more(flags) {
-            socket.receiving = false;
-            socket.operations -= 1;
-        }
-        if let Some(buffer) = cqueue::buffer_select(flags) {
-            if result > 0 && !socket.closing && socket.lingering.is_none() {
-                let bytes = self.buffers.bytes(buffer, result as usize);
-                on_event(Event::Received { user, bytes });
-            }
-            self.buffers.give_back(buffer);
-            if self.buffers.is_full(result) {
-                self.begin_direct(token);
-            }
-        }
-        let socket = &mut self.sockets[token as usize];
-        if socket.closing {
-            if socket.operations == 0 {
-                self.free(token);
-            }
-            return;
-        }
-        if socket.polling && result >= 0 {
-            socket.mode.is_held = true;
-            return self.readable.push_back(token);
-        }
-        let over = result == 0 || result < 0 && !is_passing(result);
-        if over && socket.lingering.is_some() {
-            self.close(token);
-        } else if result == 0 {
-            socket.ended = true;
-            on_event(Event::Ended { user });
-        } else if result < 0 && !is_passing(result) {
-            on_event(Event::Failed { user, error: os_error(result) });
-        } else if !socket.receiving {
-            self.rearm.push(token);
-        }
-    }
-
-    /// Ends the receive of a socket on which much arrives. Its next one only waits for bytes.
-    #[cold]
-    fn begin_direct(&mut self, token: Token) {
-        let socket = &mut self.sockets[token as usize];
-        if !socket.mode.is_direct() && socket.lingering.is_none() {
-            socket.mode.begin_direct();
-            if socket.receiving {
-                self.cancel(Op::Receive.data(token));
-            }
-        }
-    }
-
-    #[inline]
-    fn sent(&mut self, token: Token, result: i32, on_event: &mut impl FnMut(Event<'_, B>)) {
-        let socket = &mut self.sockets[token as usize];
-        let user = socket.user;
-        socket.operations -= 1;
-        if socket.closing {
-            if socket.operations == 0 {
-                self.free(token);
-            }
-            return;
-        }
-        if result < 0 && !is_passing(result) {
-            return on_event(Event::Failed { user, error: os_error(result) });
-        }
-        let bytes = result.max(0) as usize;
-        let Some((buffer, sent)) = &mut socket.sending else { return };
-        *sent += bytes;
-        if *sent < buffer.len() {
-            on_event(Event::Sent { user, bytes, done: None });
-            return self.send_rest(token);
-        }
-        let done = socket.sending.take().map(|(buffer, _)| buffer);
-        on_event(Event::Sent { user, bytes, done });
-    }
-
-    fn connected(&mut self, token: Token, result: i32, on_event: &mut impl FnMut(Event<'_, B>)) {
-        let socket = &mut self.sockets[token as usize];
-        let user = socket.user;
-        socket.operations -= 1;
-        socket.address = None;
-        if socket.closing {
-            if socket.operations == 0 {
-                self.free(token);
-            }
-        } else if result < 0 {
-            on_event(Event::Failed { user, error: os_error(result) });
-        } else {
-            socket.wanted = true;
-            self.receive(token);
-            on_event(Event::Connected { user, peer: None });
-        }
-    }
-
-    fn accepted(&mut self, place: Token, result: i32, on_event: &mut impl FnMut(Event<'_, B>)) {
-        let listener = &mut self.listeners[place as usize];
-        let (user, stopped) = (listener.user, listener.fd.is_none());
-        listener.accepts -= 1;
-        if result >= 0 {
-            // SAFETY: the kernel has just created this descriptor for this process, and nothing
-            // else uses it.
-            let socket = unsafe { OwnedFd::from_raw_fd(result as RawFd) };
-            on_event(Event::Accepted { user, socket });
-            self.listen_again();
-        } else if result == -rustix::io::Errno::CONNABORTED.raw_os_error() || is_passing(result) {
-            // The client disconnected before it was accepted. Go on with the next one.
-            self.listen_again();
-        } else if !stopped {
-            on_event(Event::AcceptFailed(os_error(result)));
         }
     }
 }
