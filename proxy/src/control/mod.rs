@@ -16,6 +16,7 @@
 //! limited time. A shard never waits for it, except for the reply to a request. Nothing here knows
 //! about the sockets of clients or servers, the ring, or the engine.
 
+mod admin_ports;
 mod aside;
 pub(crate) mod deprecated;
 pub(crate) mod facts;

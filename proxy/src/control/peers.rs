@@ -22,23 +22,12 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tracing::info;
 
 /// The pause before each round of probes, and how long a proxy may take to accept one.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The pauses between checks of the other proxies' admin ports: usually, and after a failure.
-const CHECK_PAUSE: Duration = Duration::from_secs(30);
-const RECHECK_PAUSE: Duration = Duration::from_secs(4);
-
-/// How long an admin port must fail before it is reported. A dead proxy leaves the list sooner. So
-/// does one that restarts, whose admin port is a random one meanwhile.
-const FAILING_MIN: Duration = Duration::from_secs(20);
-
-/// See `Stats.unreached_admin_addrs`.
-const UNREACHED_MAX: usize = 64;
 
 /// How long clients in cluster mode and in Sentinel mode get at least to leave a proxy that stops.
 const NOTICE: Duration = Duration::from_secs(1);
@@ -59,7 +48,7 @@ impl Listed {
     }
 
     /// Empty for an old list, which may name dead proxies.
-    fn current_admin_addrs(&self) -> Vec<String> {
+    pub(super) fn current_admin_addrs(&self) -> Vec<String> {
         if self.is_current { self.list.admin_addrs.clone() } else { Vec::new() }
     }
 }
@@ -80,8 +69,8 @@ pub(super) struct Known {
     listed: Listed,
     /// Those on the list that have refused the last probe.
     unreachable: Vec<Peer>,
-    /// The admin ports that have failed for [`FAILING_MIN`].
-    unreached_admin_addrs: Vec<String>,
+    /// See [`super::admin_ports`].
+    pub(super) unreached_admin_addrs: Vec<String>,
     /// What the shards were told last.
     view: Option<Arc<View>>,
 }
@@ -134,11 +123,6 @@ impl State {
         let known = self.peers.lock();
         let place = known.listed.list.peers.iter().position(|peer| *peer == self.facts.peer);
         place.filter(|_| !known.listed.is_persisted).map_or(0, |place| place as u32 + 1)
-    }
-
-    /// See [`check_admin_ports`].
-    pub(super) fn unreached_admin_addrs(&self) -> Vec<String> {
-        self.peers.lock().unreached_admin_addrs.clone()
     }
 
     /// How long the proxy should go on serving after it has announced that it stops.
@@ -195,30 +179,6 @@ fn product(state: &State) -> String {
     xauth(&[&state.config().product_name])
 }
 
-/// Finds the proxies that could not be asked without a leader, so that `status` names them
-/// beforehand.
-pub(super) async fn check_admin_ports(state: Arc<State>, lists: watch::Receiver<Listed>) {
-    let mut failing_since: BTreeMap<String, Instant> = BTreeMap::new();
-    let mut answered_at: BTreeMap<String, Instant> = BTreeMap::new();
-    while shows_others(&state.facts.peer) {
-        let mut addresses = lists.borrow().current_admin_addrs();
-        answered_at.retain(|_, at| at.elapsed() < CHECK_PAUSE);
-        addresses.retain(|address| !answered_at.contains_key(address));
-        let (before, now) = (std::mem::take(&mut failing_since), Instant::now());
-        for (address, answer) in ask(&state, &addresses).await {
-            let since = before.get(&address).copied().unwrap_or(now);
-            match answer {
-                Some(_) => answered_at.insert(address, now),
-                None => failing_since.insert(address, since),
-            };
-        }
-        let lasting = failing_since.iter().filter(|(_, since)| now - **since >= FAILING_MIN);
-        state.peers.lock().unreached_admin_addrs =
-            lasting.map(|(address, _)| address.clone()).take(UNREACHED_MAX).collect();
-        sleep(RECHECK_PAUSE).await;
-    }
-}
-
 /// The newest list among the proxies that follow a leader.
 async fn ask_others(state: &State, list: &Peers) -> Option<Peers> {
     let lists = ask(state, &list.admin_addrs).await.into_iter().filter_map(|(_, answer)| answer);
@@ -227,7 +187,7 @@ async fn ask_others(state: &State, list: &Peers) -> Option<Peers> {
 
 /// Asks the other proxies for the leader's list. It is empty for a proxy that has none, and `None`
 /// if no proxy of this product answers.
-async fn ask(state: &State, admin_addrs: &[String]) -> Vec<(String, Option<Peers>)> {
+pub(super) async fn ask(state: &State, admin_addrs: &[String]) -> Vec<(String, Option<Peers>)> {
     let (path, mut asks) = (format!("/api/proxy/peers/{}", product(state)), JoinSet::new());
     for address in admin_addrs.iter().filter(|it| **it != state.facts.admin_addr).cloned() {
         let request = Request::get(&path);

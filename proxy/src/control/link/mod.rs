@@ -47,6 +47,7 @@ pub(super) use scripts::share_scripts;
 pub(crate) use setter::Setter;
 pub use start::{Begin, FIRST_WAIT};
 
+use super::admin_ports;
 use super::peers::{self, Listed};
 use super::state::State;
 use super::{Facts, Signals};
@@ -287,7 +288,7 @@ impl Link {
         tokio::spawn(scripts::install(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(stats::report(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(peers::follow(Arc::clone(state), self.shared.peers.subscribe()));
-        tokio::spawn(peers::check_admin_ports(Arc::clone(state), self.shared.peers.subscribe()));
+        tokio::spawn(admin_ports::check(Arc::clone(state), self.shared.peers.subscribe()));
     }
 
     /// The proxies that serve clients, as the leader has listed them last.
