@@ -138,13 +138,19 @@ fn of_settings(state: &pb::State) -> [(Problem, bool); 3] {
 /// The codes of the risks that can be acknowledged for a group, or with 0 for all.
 pub fn codes(group: u32) -> impl Iterator<Item = String> {
     let of_settings = of_settings(&pb::State::default()).map(|(problem, _)| problem);
-    let of_settings = of_settings.into_iter().filter(move |_| group == 0);
-    RULES.iter().map(|rule| (rule.problem)("", "")).chain(of_settings).map(|problem| problem.code)
+    let of_proxies = problem!(AdminPortsUnreached { proxies: "", addresses: "" });
+    let of_product = of_settings.into_iter().chain([of_proxies]).filter(move |_| group == 0);
+    RULES.iter().map(|rule| (rule.problem)("", "")).chain(of_product).map(|problem| problem.code)
 }
 
-/// One problem for each risk that nobody has acknowledged.
+/// One problem for each risk that nobody has acknowledged. `of_proxies` is the one that follows
+/// from the proxies' reports.
 #[must_use]
-pub fn open(state: &pb::State, poll: &BTreeMap<String, Polled>) -> Vec<Problem> {
+pub fn open(
+    state: &pb::State,
+    poll: &BTreeMap<String, Polled>,
+    of_proxies: Option<Problem>,
+) -> Vec<Problem> {
     let machines = Machines::polled(poll);
     let machine = |it: &pb::Server| Some(machines.of(&it.address).to_owned());
     let zone = |it: &pb::Server| Some(it.datacenter.to_lowercase()).filter(|it| !it.is_empty());
@@ -169,14 +175,15 @@ pub fn open(state: &pb::State, poll: &BTreeMap<String, Polled>) -> Vec<Problem> 
     };
     let setups: Vec<Setup<'_>> = state.groups.keys().filter_map(setup).collect();
     let of_groups = RULES.iter().filter_map(|rule| found(rule, &setups, state));
-    let is_open = |it: &(Problem, bool)| it.1 && !is_acknowledged(state, &it.0.code, 0);
-    let of_settings = of_settings(state).into_iter().filter(is_open).map(|(problem, _)| problem);
+    let of_settings = of_settings(state).into_iter().filter_map(|(it, is_so)| is_so.then_some(it));
+    let of_product =
+        of_settings.chain(of_proxies).filter(|it| !is_acknowledged(state, &it.code, 0));
     let with_advice = |problem: Problem| {
         let advice =
             (state.version >= V5).then(|| problem!(RiskUnacknowledged { code: problem.code }));
         Problem { details: advice.into_iter().collect(), ..problem }
     };
-    of_groups.chain(of_settings).map(with_advice).collect()
+    of_groups.chain(of_product).map(with_advice).collect()
 }
 
 /// The groups whose servers are all in one place, if the product has servers in several.
@@ -248,7 +255,7 @@ mod tests {
     }
 
     fn listed((state, poll): &(pb::State, BTreeMap<String, Polled>)) -> String {
-        Vec::from_iter(open(state, poll).into_iter().map(|problem| problem.code)).join(" ")
+        Vec::from_iter(open(state, poll, None).into_iter().map(|problem| problem.code)).join(" ")
     }
 
     #[test]

@@ -297,6 +297,10 @@ fn status_names_a_proxy_that_the_others_could_not_ask_for_the_nodes() {
         firewall.address()
     );
     eventually("it is named", || bed.admin.run("--json status").contains(&problem));
+    bed.admin.run("risk acknowledge --code AdminPortsUnreached");
+    assert!(!bed.admin.run("--json status").contains(&problem));
+    bed.admin.run("risk acknowledge --code AdminPortsUnreached --undo");
+    assert!(bed.admin.run("--json status").contains(&problem));
     firewall.set_refuse(false);
     eventually("it is over", || !bed.admin.run("--json status").contains("AdminPortsUnreached"));
 }

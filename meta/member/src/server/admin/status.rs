@@ -57,8 +57,10 @@ async fn of(
             let data = state.data();
             let losses = [losses::all(data), unstored].concat();
             let of_losses = problems::losses(&losses, data);
+            let proxies = view::proxies(data, seen);
+            let unreached = problems::unreached_admin_ports(&proxies);
             let risks = api::Risks {
-                open: codis_reconcile::risks::open(data, &polled),
+                open: codis_reconcile::risks::open(data, &polled, unreached),
                 acknowledged: data.acknowledged_risks.clone(),
             };
             let mut status = api::Status {
@@ -67,7 +69,7 @@ async fn of(
                 epoch: data.epoch,
                 groups: Some(api::Groups { groups: view::groups(data, &facts, &troubles) }),
                 slots: Some(view::slots(data)),
-                proxies: Some(view::proxies(data, seen)),
+                proxies: Some(proxies),
                 sentinels: data.sentinels.keys().cloned().collect(),
                 fence_epoch: data.fence_epoch,
                 moves: Some(view::moves(data, moves, &verdicts)),
@@ -98,7 +100,6 @@ async fn of(
     let of_backups = super::data_backups::problems(&status);
     let mut found = [serving.counters.news(), serving.servers.news(), found, of_backups].concat();
     found.extend(problems::unresolved(&status, serving.servers.names().failures()));
-    found.extend(problems::unreached_admin_ports(&status));
     let problems = problems::of(&status, found, troubles);
     Ok(with_problems(status, problems))
 }

@@ -13,15 +13,15 @@ use super::some_of;
 type Failures = BTreeMap<String, String>;
 
 /// The address and the last report of each connected proxy.
-fn reports(status: &api::Status) -> impl Iterator<Item = (&String, &Stats)> {
-    let connected = status.proxies.iter().flat_map(|all| &all.proxies).filter(|it| it.connected);
+fn reports(all: &api::Proxies) -> impl Iterator<Item = (&String, &Stats)> {
+    let connected = all.proxies.iter().filter(|it| it.connected);
     connected.filter_map(|it| Some((&it.model.as_ref()?.proxy_addr, it.stats.as_ref()?)))
 }
 
 /// One problem for all proxies that could not ask the others for the list of nodes.
-pub(in crate::server::admin) fn unreached_admin_ports(status: &api::Status) -> Option<Problem> {
+pub(in crate::server::admin) fn unreached_admin_ports(all: &api::Proxies) -> Option<Problem> {
     let (mut addresses, mut proxies) = (BTreeSet::new(), Vec::new());
-    for (proxy, stats) in reports(status).filter(|(_, it)| !it.unreached_admin_addrs.is_empty()) {
+    for (proxy, stats) in reports(all).filter(|(_, it)| !it.unreached_admin_addrs.is_empty()) {
         addresses.extend(stats.unreached_admin_addrs.iter().cloned());
         proxies.push(proxy.clone());
     }
@@ -37,7 +37,8 @@ pub(in crate::server::admin) fn unresolved(
     of_leader: Failures,
 ) -> impl Iterator<Item = Problem> + use<> {
     let (mut of_proxies, mut proxies) = (Failures::new(), Vec::new());
-    for (proxy, stats) in reports(status).filter(|(_, it)| !it.unresolved_names.is_empty()) {
+    let reports = status.proxies.iter().flat_map(reports);
+    for (proxy, stats) in reports.filter(|(_, it)| !it.unresolved_names.is_empty()) {
         of_proxies.extend(stats.unresolved_names.clone());
         proxies.push(proxy.clone());
     }
