@@ -33,6 +33,10 @@ const MEASURE_BYTES_MIN: u64 = 8 << 10;
 const AHEAD_MAX: usize = 8;
 const AHEAD_BYTES_MAX: usize = 4 << 20;
 
+/// If a batch is answered later than this, the next ones go one at a time. More would only queue on
+/// a narrow link, and a time to live begins only when its key arrives.
+const LATE: Duration = Duration::from_millis(500);
+
 /// See the module documentation.
 pub(super) struct Lane<'p, C> {
     pub(super) place: &'p GroupMaster,
@@ -43,8 +47,13 @@ pub(super) struct Lane<'p, C> {
     pub(super) window: Window,
     /// Keys from a snapshot, to send next.
     pub(super) batches: Vec<Batch>,
-    /// The batches whose answers have not been read, oldest first. All are for one database.
-    sent: VecDeque<Batch>,
+    /// The batches whose answers have not been read, oldest first, each with when it was sent. All
+    /// are for one database.
+    sent: VecDeque<(Duration, Batch)>,
+    /// How many of them there may be.
+    ahead: usize,
+    /// When the batch was sent that has been answered since the last one was sent.
+    answered: Option<Duration>,
     /// The writes to send after them.
     pub(super) writes: Vec<(u32, Request)>,
     /// The large keys of which writes are pieces, by position, if the target may evict them.
@@ -76,6 +85,8 @@ impl<'p, C: Connection> Lane<'p, C> {
             window: Window::default(),
             batches: Vec::new(),
             sent: VecDeque::new(),
+            ahead: 1,
+            answered: None,
             writes: Vec::new(),
             piece_of: BTreeMap::new(),
             pieces: Pieces::default(),
@@ -164,6 +175,10 @@ impl<'p, C: Connection> Lane<'p, C> {
         there: &mut Vec<Named>,
     ) -> Result<(), Trouble> {
         let database = batch.database;
+        if let Some(sent) = self.answered.take() {
+            let is_late = now.saturating_sub(sent) > LATE;
+            self.ahead = if is_late { 1 } else { AHEAD_MAX.min(2 * self.ahead) };
+        }
         if !self.foreign_counts.has_marked(database) {
             // The mark must be there before the first key.
             self.foreign_counts.add(database, 0);
@@ -171,12 +186,12 @@ impl<'p, C: Connection> Lane<'p, C> {
         }
         self.foreign_counts.add(database, batch.keys);
         batch.end(&self.foreign_counts.tell_of(database, now));
-        if self.sent.back().is_some_and(|before| before.database != database) {
+        if self.sent.back().is_some_and(|(_, before)| before.database != database) {
             self.confirm(there).await?;
         }
         self.window.add(batch.requests().0.len() as u64);
         self.link.send_ahead(database, batch.requests(), STEP_MAX).await?;
-        self.sent.push_back(batch);
+        self.sent.push_back((now, batch));
         while self.is_far_ahead() {
             self.read_oldest(there).await?;
         }
@@ -184,8 +199,8 @@ impl<'p, C: Connection> Lane<'p, C> {
     }
 
     fn is_far_ahead(&self) -> bool {
-        let bytes: usize = self.sent.iter().map(|batch| batch.requests().0.len()).sum();
-        self.sent.len() > AHEAD_MAX || (self.sent.len() > 1 && bytes > AHEAD_BYTES_MAX)
+        let bytes: usize = self.sent.iter().map(|(_, batch)| batch.requests().0.len()).sum();
+        self.sent.len() > self.ahead || (self.sent.len() > 1 && bytes > AHEAD_BYTES_MAX)
     }
 
     /// Reads the answers to all batches.
@@ -197,7 +212,8 @@ impl<'p, C: Connection> Lane<'p, C> {
     }
 
     async fn read_oldest(&mut self, there: &mut Vec<Named>) -> Result<(), Trouble> {
-        let Some(batch) = self.sent.pop_front() else { return Ok(()) };
+        let Some((sent, batch)) = self.sent.pop_front() else { return Ok(()) };
+        self.answered = Some(sent);
         let answers = self.link.answers(batch.requests().1, STEP_MAX).await?;
         let keys =
             batch.read(&answers).map_err(|(key, why)| self.link.refused(&copy_of(&key), &why))?;
@@ -353,10 +369,26 @@ mod tests {
             there.extend(lane.send(Duration::ZERO, 2, false).await.expect("it is sent"));
             ahead.push(lane.sent.len());
         }
-        assert_eq!(ahead, [1, 2, 3, 4, 5, 6, 7, 8, 8, 8, 1, 1, 2, 3]);
+        assert_eq!(ahead, [1, 1, 2, 2, 3, 4, 4, 5, 6, 7, 1, 1, 2, 3]);
         there.extend(lane.send(Duration::ZERO, 2, true).await.expect("it is confirmed"));
         assert_eq!(there, ["k11", "k12"].map(|key| (0, key.as_bytes().to_vec())));
         assert!(lane.is_empty() && lane.foreign_counts.counts().eq([(0, 12)]));
+    }
+
+    #[tokio::test]
+    async fn batches_go_one_at_a_time_while_their_answers_are_late() {
+        let server = Redis::start();
+        let place = place_of(&server);
+        let (mut lane, mut ahead) = (lane_to(&place).await, Vec::new());
+        for number in 0..20_u32 {
+            let mut batch = Batch::default();
+            batch.text(format!("k{number}").as_bytes(), b"x");
+            lane.batches.push(batch);
+            let now = 2 * LATE * number.saturating_sub(15);
+            lane.send(now, 2, false).await.expect("it is sent");
+            ahead.push(lane.sent.len());
+        }
+        assert_eq!(ahead[14..], [AHEAD_MAX, AHEAD_MAX, 1, 1, 1, 1]);
     }
 
     #[tokio::test]
