@@ -5,6 +5,7 @@ use crate::classes::{
 };
 use crate::facts::Fact;
 use crate::hash;
+use codis_dataplane::command::CATEGORIES;
 use codis_testbed::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,6 +18,8 @@ pub(crate) struct Output {
     pub(crate) entries: Vec<u8>,
     /// `docs/reference/commands.md`
     pub(crate) page: String,
+    /// `meta/member/src/users/commands.txt`: the commands and categories that rules can name.
+    pub(crate) names: String,
 }
 
 /// What the proxy does with one command.
@@ -50,7 +53,10 @@ pub(crate) fn generate(names: &str, facts: Vec<Fact>) -> Result<Output, String> 
         let help = fact.help.clone().unwrap_or(Value::Null);
         Value::Array(vec![fact.info.clone(), fact.docs.clone(), help]).encode(&mut entries);
     }
-    Ok(Output { table: table(names, &rows)?, entries, page: crate::page::page(names, &rows) })
+    let (table, page) = (table(names, &rows)?, crate::page::page(names, &rows));
+    let categories = CATEGORIES.iter().map(|category| format!("@{category}\n"));
+    let names = categories.chain(rows.iter().map(|(fact, _)| format!("{}\n", fact.name))).collect();
+    Ok(Output { table, entries, page, names })
 }
 
 /// Gives each command its class.

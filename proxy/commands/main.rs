@@ -40,6 +40,7 @@ fn write(command: &Path, names: &str, facts: Vec<facts::Fact>) -> io::Result<()>
     std::fs::write(command.join("table.rs"), output.table)?;
     std::fs::write(command.join("commands.resp"), output.entries)?;
     std::fs::write(command.join("../../../../docs/reference/commands.md"), output.page)?;
+    std::fs::write(command.join("../../../../meta/member/src/users/commands.txt"), output.names)?;
     writeln!(io::stdout(), "written from {names}")
 }
 

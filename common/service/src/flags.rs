@@ -16,7 +16,13 @@ pub const STYLES: Styles = Styles::styled()
 /// Parses the command line, or ends the process with an error that repeats no URL.
 #[must_use]
 pub fn parse<Cli: clap::Parser>() -> Cli {
-    Cli::try_parse().unwrap_or_else(|error| without_passwords(error).exit())
+    parse_from(std::env::args_os().collect())
+}
+
+/// The same for these arguments, of which the first is the program.
+#[must_use]
+pub fn parse_from<Cli: clap::Parser>(args: Vec<std::ffi::OsString>) -> Cli {
+    Cli::try_parse_from(args).unwrap_or_else(|error| without_passwords(error).exit())
 }
 
 fn without_passwords(mut error: clap::Error) -> clap::Error {

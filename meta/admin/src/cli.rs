@@ -3,7 +3,7 @@
 use crate::commands::{
     Apply, BackupCommand, ConfigCommand, Create, GroupCommand, Import, KeysCommand, LossCommand,
     MetaCommand, PlacementCommand, ProxyCommand, RiskCommand, Scale, SentinelCommand, SlotsCommand,
-    SpareCommand, Verify,
+    SpareCommand, UserCommand, Verify,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -149,6 +149,9 @@ pub(crate) enum Command {
     /// The proxies of the product
     #[command(subcommand, after_help = "Example:\n  codis-admin proxy list")]
     Proxy(ProxyCommand),
+    /// The users of all proxies, and their limits
+    #[command(subcommand, after_help = "Example:\n  codis-admin user list")]
+    User(UserCommand),
     /// Backups of the data, and restores to any second
     #[command(
         subcommand,

@@ -1,8 +1,10 @@
-//! The file of `apply` and `export`: a product's servers, groups, settings and placement rules.
+//! The file of `apply` and `export`: a product's servers, groups, settings, placement rules
+//! and users.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use codis_member::users::{hash_passwords, megabytes};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_state::placement::{extended, programs, whole_database};
@@ -21,6 +23,7 @@ struct File {
     replicas: Option<u32>,
     servers: Vec<Server>,
     placement: Option<Vec<Rule>>,
+    users: Option<Vec<User>>,
     #[serde(default)]
     settings: BTreeMap<String, Value>,
     #[serde(default)]
@@ -34,6 +37,52 @@ struct Server {
     zone: Option<String>,
     #[serde(default)]
     group: u32,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct User {
+    name: String,
+    rules: String,
+    #[serde(default)]
+    requests_per_second: u64,
+    #[serde(default)]
+    mb_per_second: f64,
+    #[serde(default)]
+    connections: u32,
+}
+
+impl User {
+    fn declared(self) -> Result<api::DeclaredUser, String> {
+        let Self { name, rules, requests_per_second, mb_per_second, connections } = self;
+        let bytes_per_second = crate::commands::bytes_of(mb_per_second)
+            .map_err(|why| format!("mb_per_second of user {name:?}: {why}"))?;
+        let limits = meta::UserLimits { requests_per_second, bytes_per_second, connections };
+        let mut rules: Vec<String> = rules.split_whitespace().map(str::to_owned).collect();
+        hash_passwords(&mut rules);
+        Ok(api::DeclaredUser {
+            name,
+            rules,
+            limits: Some(limits).filter(|it| *it != Default::default()),
+        })
+    }
+}
+
+fn quoted(text: &str) -> String {
+    Value::from(text).to_string()
+}
+
+/// The entry of a user.
+fn user_line(api::DeclaredUser { name, rules, limits }: &api::DeclaredUser) -> String {
+    let meta::UserLimits { requests_per_second: requests, bytes_per_second: bytes, connections } =
+        limits.unwrap_or_default();
+    let fields = [
+        Some(format!("name = {}, rules = {}", quoted(name), quoted(&rules.join(" ")))),
+        (requests > 0).then(|| format!("requests_per_second = {requests}")),
+        (bytes > 0).then(|| format!("mb_per_second = {}", megabytes(bytes))),
+        (connections > 0).then(|| format!("connections = {connections}")),
+    ];
+    format!("    {{ {} }},", Vec::from_iter(fields.into_iter().flatten()).join(", "))
 }
 
 /// A rule, or the built-in rules of a program.
@@ -110,8 +159,14 @@ pub(crate) fn parse(text: &str) -> Result<api::Declaration, String> {
     if text.ends_with(|last: char| last.is_ascii_digit()) {
         return Err("it ends in a number without a line break, so it may be cut off".into());
     }
-    let file: File =
-        toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
+    let file: File = toml::from_str(text).map_err(|error| match error.span() {
+        // The whole error quotes the line, which may have a password.
+        Some(span) if text.contains("users") => {
+            let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
+            format!("line {line}: {}", error.message())
+        }
+        _ => error.to_string().trim_end().to_owned(),
+    })?;
     let server = |Server { addr, zone, group }| {
         Ok(api::DeclaredServer {
             addr: codis_service::address::plain(&addr)?,
@@ -123,6 +178,7 @@ pub(crate) fn parse(text: &str) -> Result<api::Declaration, String> {
         let rules = entries.into_iter().map(Rule::rules).collect::<Result<Vec<_>, _>>()?;
         Ok::<_, String>(meta::goal::Rules { rules: extended(&[], &rules.concat()) })
     });
+    let users = file.users.map(|all| all.into_iter().map(User::declared).collect::<Result<_, _>>());
     Ok(api::Declaration {
         product: file.product,
         groups: Some(file.groups),
@@ -131,12 +187,12 @@ pub(crate) fn parse(text: &str) -> Result<api::Declaration, String> {
         settings: texts(file.settings, ["false", "true"])?,
         server_settings: texts(file.server_settings, ["no", "yes"])?,
         placement: placement.transpose()?,
+        users: users.transpose()?.map(|users| api::DeclaredUsers { users }),
     })
 }
 
 /// The file for a declaration.
 pub(crate) fn show(declared: &api::Declaration) -> String {
-    let quoted = |text: &str| Value::from(text).to_string();
     let mut lines = vec![format!("product = {}", quoted(&declared.product))];
     lines.push(format!("groups = {}", declared.groups()));
     lines.push(match declared.replicas {
@@ -174,6 +230,10 @@ pub(crate) fn show(declared: &api::Declaration) -> String {
         rules = &rules[built_in.map_or(1, |(_, rules)| rules.len())..];
     }
     lines.push("]".to_owned());
+    if let Some(declared) = &declared.users {
+        lines.push("\nusers = [".to_owned());
+        lines.extend(declared.users.iter().map(user_line).chain(["]".to_owned()]));
+    }
     for (name, values) in
         [("settings", &declared.settings), ("server_settings", &declared.server_settings)]
     {
@@ -201,6 +261,11 @@ placement = [
     { db = 1, tag = "one" },
     { program = "*" },
     { keys = "cart:<user>:*", tag = "<user>" },
+]
+
+users = [
+    { name = "shop", rules = "on ~shop:* +@all", requests_per_second = 1000, mb_per_second = 0.3 },
+    { name = "jobs", rules = "on (~a +get)", mb_per_second = 20, connections = 5 },
 ]
 
 [settings]

@@ -42,7 +42,9 @@ fn main() -> ExitCode {
         return ExitCode::from(NOT_UNDERSTOOD);
     }
     // A reader that has seen enough (`| head`) ends this like any other filter.
-    let cli: Cli = codis_service::flags::parse();
+    let cli: Cli = codis_service::flags::parse_from(commands::with_marked_rules(
+        std::env::args_os().collect(),
+    ));
     if let Command::Completion { shell } = cli.command {
         clap_complete::generate(shell, &mut Cli::command(), "codis-admin", &mut std::io::stdout());
         return ExitCode::SUCCESS;

@@ -20,6 +20,34 @@ pub struct Layout {
     pub settings: BTreeMap<String, String>,
     /// The settings that every server gets.
     pub server_settings: BTreeMap<String, String>,
+    /// The product's users, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub users: BTreeMap<String, SavedUser>,
+}
+
+/// A user without its passwords.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedUser {
+    /// As arguments of ACL SETUSER.
+    pub rules: Vec<String>,
+    /// Whether it had any password.
+    pub needs_password: bool,
+    /// Its limit of requests per second; 0 for none, as in the next two.
+    pub requests_per_second: u64,
+    /// Its limit of bytes per second.
+    pub bytes_per_second: u64,
+    /// Its limit of connections.
+    pub connections: u32,
+}
+
+impl SavedUser {
+    fn of(user: &pb::User) -> Self {
+        let pb::UserLimits { requests_per_second, bytes_per_second, connections } =
+            user.limits.unwrap_or_default();
+        let needs_password = user.needs_password || !user.password_hashes.is_empty();
+        let rules = codis_state::users::rules::of(user);
+        Self { rules, needs_password, requests_per_second, bytes_per_second, connections }
+    }
 }
 
 /// Neighbouring slots in the same state.
@@ -95,6 +123,7 @@ impl Layout {
             groups: state.groups.values().map(|group| (group.id, servers(group))).collect(),
             settings: state.settings.clone(),
             server_settings: state.server_settings.clone(),
+            users: state.users.iter().map(|(name, it)| (name.clone(), SavedUser::of(it))).collect(),
         }
     }
 

@@ -22,7 +22,7 @@ mod store;
 
 pub use catalogue::{Catalogue, Contents, Point};
 pub use error::{BackupError, Result};
-pub use layout::Layout;
+pub use layout::{Layout, SavedUser};
 pub use names::{Kind, SeriesName};
 pub use series::Series;
 pub use store::{Retries, Store};

@@ -19,6 +19,7 @@ pub mod json;
 pub mod load;
 pub mod server;
 pub mod transport;
+pub mod users;
 
 pub use codis_config as config;
 pub use compat::coordinator;

@@ -1089,6 +1089,25 @@ table! { (Severity, Effect, Remedy);
     BackupLostProxies {} Note None ListProxies
         "every proxy is listed as lost until it registers again"
         "每个代理在重新注册之前都会显示为失去连接";
+    UsersNeedPassword { users } Outage Errors None
+        "no password of these users works, because backups hold none: {users}. Start a proxy that had them, or \
+         give each a new one with `codis-admin user set`"
+        "这些用户的密码均已失效，因为备份不含密码：{users}。请启动一个曾持有这些密码的代理，或用 \
+         `codis-admin user set` 为每个用户设置新密码";
+    UserWithoutPassword { user } Note None None
+        "user {user} has no password, so only a client certificate can log in as it. `codis-admin user set` with \
+         --password-file gives it one"
+        "用户 {user} 没有密码，只能通过客户端证书登录。可用 `codis-admin user set` 加 --password-file 为其设置密码";
+    UsersDefinedTwice { users, proxies } Note None None
+        "these users of the product replace those in the configuration of {proxies}: {users}. Remove their [[users]] \
+         sections there, and session_auth for `default`"
+        "产品的这些用户取代了 {proxies} 的配置中的同名用户：{users}。请在那里删除其 [[users]] 小节，\
+         对 `default` 还应删除 session_auth";
+    UsersNotEverywhere { proxies } Risk Unknown ListProxies
+        "the change is stored, but {proxies} may still use the former users. Each proxy gets the change when it \
+         reaches the leader. Stop one that cannot, and remove one that is gone with `codis-admin proxy remove`"
+        "更改已保存，但 {proxies} 可能仍在使用原来的用户。每个代理连上领导者后就会获得更改。\
+         请停止无法连上的代理，并用 `codis-admin proxy remove` 移除已不存在的代理";
     ProxyLeaving { proxy } Note Unknown ListProxies
         "proxy {proxy} may still run: it is being shut out of every server, and is listed as leaving until then"
         "代理 {proxy} 可能仍在运行：正在让所有服务器拒绝它，在此之前它显示为正在退出";

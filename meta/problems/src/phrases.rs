@@ -94,6 +94,9 @@ table! { ();
     SentinelRemoved { sentinel } "the sentinel {sentinel} is removed" "哨兵 {sentinel} 已移除";
     SettingsSet { values } "settings: {values}" "设置：{values}";
     ServerSettingsSet { values } "settings of all servers: {values}" "所有服务器的设置：{values}";
+    UserSet { user, rules } "user {user} is set: {rules}" "已设置用户 {user}：{rules}";
+    UsersRemoved { users } "users are removed: {users}" "已移除用户：{users}";
+    UsersChanged { users } "users are changed: {users}" "已更改用户：{users}";
     BackupsScheduled { url } "backups to {url} are scheduled" "已安排定期备份到 {url}";
     BackupsUnscheduled {} "no backups are scheduled any more" "已取消定期备份";
     BackupOrdered { url } "a backup to {url} is ordered" "已请求备份到 {url}";
@@ -165,6 +168,13 @@ table! { ();
     StepSetting { name, old, new } "change {name} from {old} to {new}" "将 {name} 从 {old} 改为 {new}";
     StepServerSetting { name, value }
         "set {name} to \"{value}\" on all servers" "在所有服务器上将 {name} 设为 \"{value}\"";
+    StepAddUser { user, rules } "add the user {user}: {rules}" "添加用户 {user}：{rules}";
+    StepUserRules { user, old, new }
+        "change the rules of user {user} from \"{old}\" to \"{new}\""
+        "将用户 {user} 的规则从 \"{old}\" 改为 \"{new}\"";
+    StepUserPasswords { user } "change the passwords of user {user}" "更改用户 {user} 的密码";
+    StepUserLimits { user, limits } "set the limits of user {user}: {limits}" "设置用户 {user} 的限额：{limits}";
+    StepRemoveUser { user } "remove the user {user}, and close its connections" "移除用户 {user}，并关闭其连接";
     StepAddRules { rules } "add placement rules for {rules}" "添加放置规则：{rules}";
     StepRemoveRules { rules } "remove the placement rules for {rules}" "移除放置规则：{rules}";
     StepOrderRules {} "change the order of the placement rules" "调整放置规则的顺序";

@@ -115,6 +115,23 @@ impl ServerSettings {
         self.connections.call(address, "CONFIG GET", call).await.ok().flatten()
     }
 
+    /// See [`Operations::knows`](crate::Operations::knows). Modules and releases decide that.
+    pub(super) async fn knows(&self, address: &str, name: &str) -> Option<bool> {
+        let _changing = self.given.lock().await;
+        let call = |mut kept: Kept| async move {
+            Ok(match name.strip_prefix('@') {
+                Some(category) => {
+                    let all = kept.call(&["ACL", "CAT"]).await?.into_texts();
+                    all.iter().any(|known| known.eq_ignore_ascii_case(category))
+                }
+                None => {
+                    kept.call(&["COMMAND", "INFO", name]).await? != Value::Array(vec![Value::Nil])
+                }
+            })
+        };
+        self.connections.call(address, "COMMAND INFO", call).await.ok()
+    }
+
     /// Finds out whether the servers and `others` accept `values`. They keep their present ones.
     pub(super) async fn try_out<M: Member, S: Servers>(
         &self,

@@ -5,7 +5,7 @@
 
 use super::limits::COMMAND_BYTES_MAX;
 use super::refusal::Refusal;
-use super::{State, changes, old_versions, topology, version};
+use super::{State, changes, old_versions, topology, users, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::command::Change;
@@ -171,6 +171,12 @@ fn crc(change: &Change) -> u32 {
         }),
         Change::StateRestore(restore) => {
             Change::StateRestore(pb::StateRestore { backup: restore.backup.clone(), check: None })
+        }
+        // Backups have these checksums, which would confirm a guessed password.
+        Change::UsersChange(_) => {
+            let mut hidden = change.clone();
+            users::hide_passwords(&mut hidden);
+            hidden
         }
         other => other.clone(),
     };

@@ -8,7 +8,7 @@ use super::text::ranges;
 use super::{
     actions, backups, barrier, goal, groups, hours, identity, losses, members, placement_rules,
     product, promotion, proxies, recovery, restore, risks, sentinels, server_settings, settings,
-    slots, spares, sweeps, sync, version,
+    slots, spares, sweeps, sync, users, version,
 };
 use codis_problems::{Phrase, phrase};
 use codis_proto::meta::v1 as pb;
@@ -86,6 +86,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::RestoreCheck(change) => recovery::check(data, change),
         Change::SlotsRecover(change) => recovery::recover(data, change),
         Change::RiskAcknowledge(change) => risks::acknowledge(data, change),
+        Change::UsersChange(change) => users::change(data, change),
         Change::Flush(_) => version::need(data, version::V5, "flushes cannot be recorded"),
     }?;
     Ok(0)
@@ -289,6 +290,7 @@ pub fn describe(change: &Change) -> Phrase {
                 (false, _) => phrase!(RiskAcceptedFor { code, group }),
             }
         }
+        Change::UsersChange(it) => users_changed(it),
         Change::Flush(it) => flushed(it),
         Change::MemberStarted(it) => phrase!(MemberStarted { member: it.id }),
         Change::MemberChange(it) => match it.address.as_str() {
@@ -306,6 +308,28 @@ fn flushed(pb::Flush { command, database, client, name, proxy, .. }: &pb::Flush)
     match command.as_str() {
         "flushall" => phrase!(FlushAll { client, proxy }),
         _ => phrase!(FlushDb { client, proxy, database }),
+    }
+}
+
+fn users_changed(pb::UsersChange { remove, edits }: &pb::UsersChange) -> Phrase {
+    let edit = |it: &pb::UserEdit| {
+        let limits = [
+            it.requests_per_second.map(|number| format!("requests_per_second={number}")),
+            it.bytes_per_second.map(|number| format!("bytes_per_second={number}")),
+            it.connections.map(|number| format!("connections={number}")),
+        ];
+        let rules = it.rules.iter().map(|rule| users::rules::shown(rule));
+        Vec::from_iter(rules.chain(limits.into_iter().flatten())).join(" ")
+    };
+    match (&remove[..], &edits[..]) {
+        ([], [one]) => phrase!(UserSet { user: one.name, rules: edit(one) }),
+        (_, []) => {
+            phrase!(UsersRemoved { users: listed(remove.iter().map(|it| it.escape_debug())) })
+        }
+        _ => {
+            let names = edits.iter().map(|it| &it.name).chain(remove);
+            phrase!(UsersChanged { users: listed(names.map(|it| it.escape_debug())) })
+        }
     }
 }
 

@@ -28,7 +28,8 @@ pub enum DeltaError {
 #[must_use]
 pub fn diff(from: &pb::Topology, to: &pb::Topology) -> TopologyChange {
     // Without `..`, so that a new field does not compile until a change carries it.
-    let pb::Topology { epoch, groups, slots, moves, removals, placement, rules } = to;
+    let pb::Topology { epoch, groups, slots, moves, removals, placement, rules, users, proxies } =
+        to;
     let known = |group: &&pb::TopologyGroup| {
         let place = from.groups.binary_search_by_key(&group.id, |group| group.id);
         place.is_ok_and(|place| from.groups[place] == **group)
@@ -36,6 +37,7 @@ pub fn diff(from: &pb::Topology, to: &pb::Topology) -> TopologyChange {
     let is_gone = |group: &&pb::TopologyGroup| {
         groups.binary_search_by_key(&group.id, |group| group.id).is_err()
     };
+    let changed_users = users.iter().filter(|(name, user)| from.users.get(*name) != Some(user));
     TopologyChange {
         from_epoch: from.epoch,
         epoch: *epoch,
@@ -48,6 +50,9 @@ pub fn diff(from: &pb::Topology, to: &pb::Topology) -> TopologyChange {
         rules: *rules,
         placement: (from.placement != *placement)
             .then(|| PlacementRules { rules: placement.clone() }),
+        users: changed_users.map(|(name, user)| (name.clone(), user.clone())).collect(),
+        users_gone: from.users.keys().filter(|name| !users.contains_key(*name)).cloned().collect(),
+        proxies: *proxies,
     }
 }
 
@@ -80,7 +85,8 @@ pub fn apply(topology: &mut pb::Topology, change: &TopologyChange) -> Result<(),
     if let Some(run) = change.slots.iter().find(wrong) {
         return Err(DeltaError::Slots { first: run.first, last: run.last });
     }
-    let pb::Topology { epoch, groups, slots, moves, removals, placement, rules } = topology;
+    let pb::Topology { epoch, groups, slots, moves, removals, placement, rules, users, proxies } =
+        topology;
     for run in &change.slots {
         slots[run.first as usize..=run.last as usize].fill(run.slot.unwrap_or_default());
     }
@@ -97,6 +103,9 @@ pub fn apply(topology: &mut pb::Topology, change: &TopologyChange) -> Result<(),
     *moves = change.moves.or(*moves).filter(|_| !change.moves_gone);
     *removals = change.removals;
     *rules = change.rules;
+    change.users_gone.iter().for_each(|name| _ = users.remove(name));
+    users.extend(change.users.clone());
+    *proxies = change.proxies;
     *epoch = change.epoch;
     Ok(())
 }

@@ -33,6 +33,7 @@ pub fn check(data: &pb::State) -> Result<(), String> {
     check_sentinels(data)?;
     check_members(data)?;
     check_settings(data)?;
+    super::users::check(&data.users).map_err(|refusal| refusal.message)?;
     check_remembered(data)
 }
 

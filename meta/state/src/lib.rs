@@ -51,6 +51,7 @@ pub mod sweeps;
 mod sync;
 mod text;
 pub mod topology;
+pub mod users;
 pub mod version;
 
 pub use address::{canonical_address, server_address};

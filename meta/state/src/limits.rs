@@ -16,6 +16,16 @@ pub const MEMBERS_SEEN_MAX: usize = 1024;
 pub const SPARES_MAX: usize = 4096;
 /// Sentinels.
 pub const SENTINELS_MAX: usize = 64;
+/// Users.
+pub const USERS_MAX: usize = 4096;
+/// Passwords of one user.
+pub const PASSWORDS_MAX: usize = 16;
+/// Rules of one user.
+pub const RULES_MAX: usize = 1024;
+/// Size of one user, in bytes.
+pub const USER_BYTES_MAX: usize = 32 << 10;
+/// Size of all users, in bytes. They are part of every whole topology.
+pub const USERS_BYTES_MAX: usize = 2 << 20;
 /// Length of an address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 256;
 /// Length of a product's name, a token or a data center, in bytes.

@@ -65,6 +65,7 @@ pub(super) fn register(data: &mut pb::State, change: &pb::ProxyRegister) -> Resu
         // It is running, so barriers wait for it again.
         fenced_epoch: 0,
         process: change.process,
+        ignores_users: data.version >= version::V5 && change.protocol < version::V5,
     };
     if let Some(token) = predecessor {
         retire(data, &token);
@@ -103,6 +104,12 @@ fn check_product(data: &pb::State, change: &pb::ProxyRegister) -> Result<(), Ref
     Refusal::unless(knows_rules, Code::ProxyTooOld, || {
         "the proxy is older than release 0.5, and cannot follow the placement rule for a whole \
          database: upgrade the proxy"
+            .into()
+    })?;
+    let knows_users = change.protocol >= version::V5 || data.users.is_empty();
+    Refusal::unless(knows_users, Code::ProxyTooOld, || {
+        "the proxy is older than release 0.5, and would ignore the product's users: upgrade the \
+         proxy"
             .into()
     })?;
     let foreign = change.cluster != 0 && change.cluster != data.cluster;

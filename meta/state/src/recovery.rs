@@ -15,7 +15,7 @@ use pb::restore_check::Marks;
 use super::limits::SLOT_COUNT;
 use super::refusal::Refusal;
 use super::version::{self, V5};
-use super::{actions, goal, groups, identity, invariants, slots, topology};
+use super::{actions, goal, groups, identity, invariants, slots, topology, users};
 
 /// For how many hours evidence counts if no slot is in doubt.
 const HOURS: u64 = 24;
@@ -104,6 +104,7 @@ pub(super) fn check(data: &mut pb::State, check: &pb::RestoreCheck) -> Result<()
         if is_newer(&restored, topology.epoch) {
             adopt(&mut next, &mut restored, topology)?;
         }
+        users::recover(&mut next.users, &topology.users, &restored.changed_users);
         restored.is_seconded = true;
     }
     weigh(&mut next, restored, check);

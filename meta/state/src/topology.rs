@@ -5,7 +5,7 @@ use pb::slot_action::Phase;
 use std::collections::BTreeSet;
 
 use super::settings::{self, Setting};
-use super::{old_versions, own_replicas, placement_rules, promotion, recovery, version};
+use super::{old_versions, own_replicas, placement_rules, promotion, recovery, users, version};
 
 /// The topology of `data`, at its epoch.
 #[must_use]
@@ -33,6 +33,8 @@ pub fn of(data: &pb::State) -> pb::Topology {
             crate::placement::WHOLE_FOR_PROXIES,
         ),
         rules: (data.version >= version::V4 && has_servers).then(|| rules(data)),
+        users: data.users.clone(),
+        proxies: if users::have_limits(&data.users) { data.proxies.len() as u32 } else { 0 },
     }
 }
 

@@ -168,6 +168,41 @@ pub struct Risks {
     pub acknowledged: ::prost::alloc::vec::Vec<super::super::meta::v1::Risk>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListUsersRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Users {
+    #[prost(message, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<User>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct User {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// As arguments of ACL SETUSER, without passwords. Empty if only the proxies' configurations
+    /// define the user.
+    #[prost(string, repeated, tag = "2")]
+    pub rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How many passwords it has.
+    #[prost(uint32, tag = "3")]
+    pub passwords: u32,
+    #[prost(message, optional, tag = "4")]
+    pub limits: ::core::option::Option<super::super::meta::v1::UserLimits>,
+    /// Of all connected proxies together.
+    #[prost(message, optional, tag = "5")]
+    pub usage: ::core::option::Option<super::super::link::v1::UserUsage>,
+    /// The addresses of the proxies whose configuration defines a user of this name.
+    #[prost(string, repeated, tag = "6")]
+    pub configured_at: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeUsersRequest {
+    #[prost(message, optional, tag = "1")]
+    pub call: ::core::option::Option<Call>,
+    /// Its rules may have passwords, as in `>secret`.
+    #[prost(message, optional, tag = "2")]
+    pub change: ::core::option::Option<super::super::meta::v1::UsersChange>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SurveySlotsRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SlotSurvey {
@@ -222,6 +257,24 @@ pub struct Declaration {
     /// All placement rules, in their order. Not set if the rules stay.
     #[prost(message, optional, tag = "7")]
     pub placement: ::core::option::Option<super::super::meta::v1::goal::Rules>,
+    /// All users. Not set if the users stay. Leaders before release 0.5 ignore it.
+    #[prost(message, optional, tag = "8")]
+    pub users: ::core::option::Option<DeclaredUsers>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeclaredUsers {
+    #[prost(message, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<DeclaredUser>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclaredUser {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// All its rules. If none is about passwords, it keeps those that it has.
+    #[prost(string, repeated, tag = "2")]
+    pub rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "3")]
+    pub limits: ::core::option::Option<super::super::meta::v1::UserLimits>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeclaredServer {
@@ -368,6 +421,9 @@ pub struct ShapePlan {
     /// What the product survives afterwards, if all its servers are up.
     #[prost(message, optional, tag = "10")]
     pub survival: ::core::option::Option<Survival>,
+    /// For ChangeUsers, before `change`. Not set if the users stay, or if there are obstacles.
+    #[prost(message, optional, tag = "11")]
+    pub users_change: ::core::option::Option<super::super::meta::v1::UsersChange>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddSpareRequest {
@@ -2731,6 +2787,51 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "ListBackups"));
             self.inner.unary(req, path, codec).await
         }
+        /// The users with their rules, limits and usage, but without passwords. Since release 0.5.
+        pub async fn list_users(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListUsersRequest>,
+        ) -> std::result::Result<tonic::Response<super::Users>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/ListUsers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "ListUsers"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Creates, changes, limits or removes users on all proxies. `wait_ms` also waits for proxies that
+        /// are not connected, and `proxies_waiting` names them too. Since release 0.5.
+        pub async fn change_users(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeUsersRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/ChangeUsers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "ChangeUsers"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::GetSettingsRequest>,
@@ -3235,6 +3336,17 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ListBackupsRequest>,
         ) -> std::result::Result<tonic::Response<super::BackupList>, tonic::Status>;
+        /// The users with their rules, limits and usage, but without passwords. Since release 0.5.
+        async fn list_users(
+            &self,
+            request: tonic::Request<super::ListUsersRequest>,
+        ) -> std::result::Result<tonic::Response<super::Users>, tonic::Status>;
+        /// Creates, changes, limits or removes users on all proxies. `wait_ms` also waits for proxies that
+        /// are not connected, and `proxies_waiting` names them too. Since release 0.5.
+        async fn change_users(
+            &self,
+            request: tonic::Request<super::ChangeUsersRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
         async fn get_settings(
             &self,
             request: tonic::Request<super::GetSettingsRequest>,
@@ -5457,6 +5569,92 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/ListUsers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListUsersSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::ListUsersRequest>
+                    for ListUsersSvc<T> {
+                        type Response = super::Users;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListUsersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::list_users(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListUsersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/ChangeUsers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeUsersSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::ChangeUsersRequest>
+                    for ChangeUsersSvc<T> {
+                        type Response = super::Changed;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeUsersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::change_users(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeUsersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

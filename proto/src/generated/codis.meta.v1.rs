@@ -120,6 +120,61 @@ pub struct State {
     /// Since cluster version 5.
     #[prost(message, optional, tag = "34")]
     pub originals: ::core::option::Option<Originals>,
+    /// The users of all proxies, by name. Since cluster version 5.
+    #[prost(btree_map = "string, message", tag = "35")]
+    pub users: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        User,
+    >,
+}
+/// A user as Redis's ACLs define it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct User {
+    #[prost(bool, tag = "1")]
+    pub enabled: bool,
+    /// Any password is accepted.
+    #[prost(bool, tag = "2")]
+    pub no_password: bool,
+    /// The SHA-256 of each password, in hex. Only members and proxies get them.
+    #[prost(string, repeated, tag = "3")]
+    pub password_hashes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "4")]
+    pub permissions: ::core::option::Option<Permissions>,
+    /// Further sets of permissions. One set must allow a whole request.
+    #[prost(message, repeated, tag = "5")]
+    pub selectors: ::prost::alloc::vec::Vec<Permissions>,
+    #[prost(message, optional, tag = "6")]
+    pub limits: ::core::option::Option<UserLimits>,
+    /// Tells it from a removed user of the same name.
+    #[prost(uint64, tag = "7")]
+    pub created_epoch: u64,
+    /// It comes from a backup, which lacks its passwords.
+    #[prost(bool, tag = "8")]
+    pub needs_password: bool,
+}
+/// Rules as Redis writes them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Permissions {
+    /// Such as `+@read`, in lower case and in their order.
+    #[prost(string, repeated, tag = "1")]
+    pub commands: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Such as `~app:*` and `%R~shared:*`.
+    #[prost(string, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Such as `&news:*`.
+    #[prost(string, repeated, tag = "3")]
+    pub channels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What a user may use of all proxies together; 0 for no limit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserLimits {
+    #[prost(uint64, tag = "1")]
+    pub requests_per_second: u64,
+    /// Of requests and replies.
+    #[prost(uint64, tag = "2")]
+    pub bytes_per_second: u64,
+    #[prost(uint32, tag = "3")]
+    pub connections: u32,
 }
 /// The values that settings had before `apply --prune` changed them. They return when its file omits
 /// these settings.
@@ -191,6 +246,10 @@ pub struct Restored {
     /// The groups whose masters had restarted or left when they showed their fences.
     #[prost(uint32, repeated, tag = "14")]
     pub out_of_service: ::prost::alloc::vec::Vec<u32>,
+    /// The users that have been changed since, so that a proxy's topology has them outdated. Sorted.
+    /// A full list, of 4096, stands for all.
+    #[prost(string, repeated, tag = "15")]
+    pub changed_users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Acknowledged writes that a group has lost, or may have lost.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1046,6 +1105,9 @@ pub struct Proxy {
     /// connections to servers.
     #[prost(fixed64, tag = "17")]
     pub process: u64,
+    /// It is older than release 0.5, and has registered under cluster version 5.
+    #[prost(bool, tag = "18")]
+    pub ignores_users: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeavingProxy {
@@ -1140,6 +1202,16 @@ pub struct Topology {
     /// Set from cluster version 4 on, if there are groups.
     #[prost(message, optional, tag = "7")]
     pub rules: ::core::option::Option<ProxyRules>,
+    /// As in State. Operators' calls leave them out.
+    #[prost(btree_map = "string, message", tag = "8")]
+    pub users: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        User,
+    >,
+    /// How many proxies are registered, if any user has a limit. A proxy takes an equal share of each
+    /// limit until a leader gives it another one.
+    #[prost(uint32, tag = "9")]
+    pub proxies: u32,
 }
 /// What follows from the product's settings for all proxies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1385,7 +1457,7 @@ pub struct Command {
     pub proposer_version: u32,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -1518,6 +1590,8 @@ pub mod command {
         RiskAcknowledge(super::RiskAcknowledge),
         #[prost(message, tag = "74")]
         Flush(super::Flush),
+        #[prost(message, tag = "75")]
+        UsersChange(super::UsersChange),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2328,6 +2402,31 @@ pub struct RiskAcknowledge {
     #[prost(bool, tag = "2")]
     pub undo: bool,
 }
+/// Changes users, all or none. Since cluster version 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsersChange {
+    /// Unknown names are ignored.
+    #[prost(string, repeated, tag = "1")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "2")]
+    pub edits: ::prost::alloc::vec::Vec<UserEdit>,
+}
+/// Changes a user. A missing one is created, unless the edit has nothing but limits.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserEdit {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The arguments of ACL SETUSER. In the log, passwords are hashes. The history has neither.
+    #[prost(string, repeated, tag = "2")]
+    pub rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in UserLimits. Those that are not set stay.
+    #[prost(uint64, optional, tag = "3")]
+    pub requests_per_second: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub bytes_per_second: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "5")]
+    pub connections: ::core::option::Option<u32>,
+}
 /// A client has sent FLUSHALL or FLUSHDB. Only the history has it. Since cluster version 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Flush {
@@ -2555,6 +2654,7 @@ pub enum RefusalCode {
     PlacementBusy = 38,
     PlacementPhase = 39,
     PlacementUnknown = 40,
+    UserUnknown = 41,
 }
 impl RefusalCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2604,6 +2704,7 @@ impl RefusalCode {
             Self::PlacementBusy => "REFUSAL_CODE_PLACEMENT_BUSY",
             Self::PlacementPhase => "REFUSAL_CODE_PLACEMENT_PHASE",
             Self::PlacementUnknown => "REFUSAL_CODE_PLACEMENT_UNKNOWN",
+            Self::UserUnknown => "REFUSAL_CODE_USER_UNKNOWN",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2650,6 +2751,7 @@ impl RefusalCode {
             "REFUSAL_CODE_PLACEMENT_BUSY" => Some(Self::PlacementBusy),
             "REFUSAL_CODE_PLACEMENT_PHASE" => Some(Self::PlacementPhase),
             "REFUSAL_CODE_PLACEMENT_UNKNOWN" => Some(Self::PlacementUnknown),
+            "REFUSAL_CODE_USER_UNKNOWN" => Some(Self::UserUnknown),
             _ => None,
         }
     }

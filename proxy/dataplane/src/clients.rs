@@ -55,7 +55,7 @@ cut_reasons! {
     Tls: "tls",
     /// A load balancer in `proxy_protocol_from` sent no valid header.
     ProxyProtocol: "proxy_protocol",
-    /// The client left while it waited for a slow server.
+    /// The client left while it waited for a slow server, or for its user's limits.
     GaveUp: "gave_up",
     /// The proxy was nearly full, and this client had waited longest for a slow server.
     Crowded: "crowded",

@@ -112,6 +112,7 @@ pub trait Drive {
                 Effect::CheckAcks { .. }
                 | Effect::Busy { .. }
                 | Effect::Flush(_)
+                | Effect::Short
                 | Effect::Scripts { .. } => {}
                 // A world has no sockets.
                 Effect::LocalAddress { .. } => {}

@@ -10,6 +10,7 @@ use crate::resp::Protocol;
 use crate::stats::ShardStats;
 use crate::tls::Tls;
 use crate::topology::{Address, Topology};
+use codis_proto::link::v1::{AclLogEntry, Demand, ReadAclLog, Shares};
 use codis_state::scripts::News;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -237,6 +238,12 @@ pub enum ShardMessage {
     Unpause(oneshot::Sender<()>),
     /// Reply with the slow log, the newest entry first.
     Slowlog(oneshot::Sender<Vec<SlowEntry>>),
+    /// Reply with the entries of ACL LOG.
+    AclLog(ReadAclLog, oneshot::Sender<Vec<AclLogEntry>>),
+    /// Reply with what the shard needs of the users' limits.
+    Demand(oneshot::Sender<Demand>),
+    /// The shard's part of these limits from now on.
+    Shares(Shares),
     /// The shards that have clients running MONITOR. The shard confirms that it knows.
     Monitoring {
         /// Their numbers.
@@ -297,6 +304,8 @@ pub enum ControlMessage {
     Busy(Address),
     /// A client has sent FLUSHALL or FLUSHDB.
     Flush(Box<codis_proto::meta::v1::Flush>),
+    /// A user has run short of the shard's share of its limits.
+    Short,
     /// A master has begun to refuse connections. The metadata group is told at once.
     MasterLost,
     /// A client has loaded a script or removed all. Every shard and every proxy is told.
@@ -419,6 +428,12 @@ pub enum Question {
     SlowlogLen,
     /// `SLOWLOG RESET`
     SlowlogReset,
+    /// `ACL SETUSER name [rule ...]`
+    AclSetUser,
+    /// `ACL DELUSER name ...`
+    AclDelUser,
+    /// `ACL LOG [count | RESET]`
+    AclLog,
     /// `MONITOR`. Starts and ends are processed in order.
     Monitor,
 }

@@ -11,6 +11,7 @@ pub use from_group::{NotATopology, from_group};
 use codis_state::placement::Placement;
 
 use crate::slots::SLOT_COUNT;
+use crate::users::CentralUsers;
 use std::sync::Arc;
 
 /// Where a server listens: `host:port`, an IPv6 `[addr]:port`, or the path of a unix socket
@@ -154,6 +155,8 @@ pub struct Topology {
     pub is_v1: bool,
     /// The product's rules for proxies.
     pub rules: Rules,
+    /// The product's users.
+    pub users: CentralUsers,
 }
 
 impl Topology {
@@ -168,6 +171,7 @@ impl Topology {
             placement: Arc::default(),
             is_v1: false,
             rules: Rules::default(),
+            users: CentralUsers::unknown(),
         }
     }
 

@@ -287,6 +287,7 @@ async fn serve(
                 }
                 Some(ControlMessage::Flush(flush)) => flushes.report(*flush, link.as_ref()),
                 Some(ControlMessage::MasterLost) => state.master_lost.notify_one(),
+                Some(ControlMessage::Short) => state.short.notify_one(),
                 Some(ControlMessage::Scripts { shard, news, waiter }) => {
                     link::share_scripts(&state, link.as_ref(), news, waiter.map(|it| (shard, it)));
                 }

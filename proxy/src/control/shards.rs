@@ -4,8 +4,10 @@
 //! names the shards that did not answer.
 
 use codis_dataplane::clients::{ClientInfo, KillFilter, SlowEntry};
+use codis_dataplane::engine::AclLog;
 use codis_dataplane::messages::{ShardGone, ShardMailbox, ShardMessage};
 use codis_dataplane::stats::ShardStats;
+use codis_proto::link::v1::{AclLogEntry, ReadAclLog};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -153,6 +155,12 @@ impl Shards {
     /// Ends the pause.
     pub(super) async fn unpause(&self) -> Result<(), Missing> {
         self.ask_all(ShardMessage::Unpause).await.complete().map(drop)
+    }
+
+    /// Merges the logs of refused requests and logins, newest first.
+    pub(super) async fn acl_log(&self, read: ReadAclLog) -> Result<Vec<AclLogEntry>, Missing> {
+        let logs = self.ask_all(|sender| ShardMessage::AclLog(read, sender)).await.complete()?;
+        Ok(AclLog::merged(logs.into_iter().flatten(), read.count))
     }
 
     /// Merges the slow logs of all shards, newest first. An entry's id is unique in the process,

@@ -18,6 +18,7 @@ use codis_dataplane::messages::ShardMessage;
 use codis_dataplane::stats::ShardStats;
 use codis_dataplane::tls::Tls;
 use codis_dataplane::topology::{SlotState, Topology};
+use codis_dataplane::users::Users;
 use codis_service::names::Names;
 use codis_service::process::Process;
 use codis_service::rounds::Rounds;
@@ -50,7 +51,7 @@ pub(crate) struct State {
     pub(crate) sentinels: Sentinels,
     /// What the masters say about themselves.
     pub(super) masters: Masters,
-    /// Passes settings for all servers to the metadata group, if the proxy follows one.
+    /// Passes the changes of clients to the metadata group, if the proxy follows one.
     pub(super) setter: Option<link::Setter>,
     /// Where the settings are loaded from.
     pub(super) source: Source,
@@ -58,6 +59,8 @@ pub(crate) struct State {
     pub(super) replaced: Rounds<Vec<String>>,
     /// Wakes the task that reports to the metadata group.
     pub(super) master_lost: tokio::sync::Notify,
+    /// Wakes the task that divides the users' limits.
+    pub(super) short: tokio::sync::Notify,
     /// Since when no master has answered.
     pub(super) unreached: Mutex<Option<Instant>>,
     /// The other proxies.
@@ -130,6 +133,7 @@ impl State {
             source,
             replaced: Rounds::default(),
             master_lost: tokio::sync::Notify::new(),
+            short: tokio::sync::Notify::new(),
             peers: Mutex::default(),
             names: Arc::default(),
             unreached: Mutex::default(),
@@ -178,6 +182,17 @@ impl State {
     /// The current topology.
     pub(crate) fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.topology.borrow())
+    }
+
+    /// The current topology, and its changes.
+    pub(super) fn topologies(&self) -> watch::Receiver<Arc<Topology>> {
+        self.topology.subscribe()
+    }
+
+    /// The users that clients can log in as.
+    pub(super) fn users(&self) -> Users {
+        let (own, topology) = (self.config().users.clone(), self.topology());
+        if self.link.is_some() { own.with_central(&topology.users) } else { own }
     }
 
     /// Changes the settings here and on every shard. `change` edits a copy of the current ones.

@@ -193,6 +193,7 @@ impl FakeShard {
             ShardMessage::StatsReset => Seen::StatsReset,
             ShardMessage::Drain(_) => Seen::Drain,
             ShardMessage::Stop => Seen::Stop,
+            ShardMessage::AclLog(..) | ShardMessage::Demand(_) | ShardMessage::Shares(_) => return,
             ShardMessage::Accepted(_) => {
                 unreachable!("the control thread sends none")
             }
@@ -247,6 +248,7 @@ pub(crate) fn stats(shard: usize) -> ShardStats {
         ..master.clone()
     };
     ShardStats {
+        users: Default::default(),
         refused_connections: Vec::new(),
         overloads: Vec::new(),
         shard,

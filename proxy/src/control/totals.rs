@@ -3,7 +3,7 @@
 use codis_dataplane::clients::CutReason;
 use codis_dataplane::stats::{
     BackendMetrics, BackendState, BackendStats, CommandStats, Histogram, PubsubStats, ShardMetrics,
-    ShardStats,
+    ShardStats, UserMetrics,
 };
 use std::collections::BTreeMap;
 
@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 pub(crate) struct Totals {
     /// By command, in alphabetical order.
     pub(crate) commands: BTreeMap<&'static str, CommandStats>,
+    /// By user.
+    pub(super) users: BTreeMap<String, UserMetrics>,
     /// By server, in the order of group, role and address.
     pub(crate) servers: BTreeMap<ServerKey, ServerTotals>,
     /// Everything that is not specific to a command or a server.
@@ -104,6 +106,9 @@ impl Totals {
     fn add(&mut self, shard: &ShardStats) {
         for (name, stats) in &shard.commands {
             self.commands.entry(name).or_default().merge(stats);
+        }
+        for (name, metrics) in &shard.users {
+            self.users.entry(name.clone()).or_default().merge(metrics);
         }
         for backend in &shard.backends {
             let key = ServerKey {

@@ -1,10 +1,12 @@
 //! The bytes of a persisted topology.
 //!
 //! ```text
-//! 8 bytes   "CODTOPO1", whose last byte is the format version
+//! 8 bytes   "CODTOPO" and a digit, the format version
 //! 4 bytes   CRC-32 (IEEE) of the rest, little-endian
 //! rest      a `Body`, encoded by prost
 //! ```
+//!
+//! Format 2 has users. A release that would ignore them must not serve the topology.
 //!
 //! The version is that of the whole directory. Later formats keep this frame and the field of
 //! `Writer`, so that every release can say which one a directory needs.
@@ -14,7 +16,8 @@ use codis_proto::meta::v1 as pb;
 use codis_service::release::{self, NewerFormat};
 use prost::Message;
 
-const MAGIC: &[u8; 8] = b"CODTOPO1";
+const MAGIC: &[u8; 8] = b"CODTOPO2";
+const MAGIC_WITHOUT_USERS: &[u8; 8] = b"CODTOPO1";
 const FORMAT_AT: usize = MAGIC.len() - 1;
 const FORMAT: u32 = (MAGIC[FORMAT_AT] - b'0') as u32;
 const HEAD_BYTES: usize = MAGIC.len() + size_of::<u32>();
@@ -87,11 +90,12 @@ pub(super) fn check_format(bytes: &[u8]) -> Result<(), NewerFormat> {
 /// Encodes a topology.
 pub(super) fn encode(persisted: PersistedTopology) -> Vec<u8> {
     let PersistedTopology { cluster, product, persisted_unix_ms, topology } = persisted;
+    let magic = if topology.users.is_empty() { MAGIC_WITHOUT_USERS } else { MAGIC };
     let mut body =
         Body { cluster, product, persisted_unix_ms, topology: Some(topology) }.encode_to_vec();
     body.extend(Writer { release: release::NAME.to_owned() }.encode_to_vec());
     let crc = crc32fast::hash(&body).to_le_bytes();
-    [MAGIC, &crc[..], &body].concat()
+    [magic, &crc[..], &body].concat()
 }
 
 /// Decodes the output of [`encode`].
@@ -101,7 +105,7 @@ pub(super) fn encode(persisted: PersistedTopology) -> Vec<u8> {
 pub(super) fn decode(bytes: &[u8]) -> Result<PersistedTopology, Damage> {
     let body = bytes.get(HEAD_BYTES..).ok_or(Damage::Format)?;
     let (magic, crc) = bytes[..HEAD_BYTES].split_at(MAGIC.len());
-    if magic != MAGIC {
+    if magic != MAGIC && magic != MAGIC_WITHOUT_USERS {
         return Err(Damage::Format);
     }
     if crc32fast::hash(body).to_le_bytes() != crc {

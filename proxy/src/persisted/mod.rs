@@ -5,7 +5,7 @@
 //! LOCK       locked while a process uses the directory
 //! token      identifies this proxy within its product; followed by the inode number of the file
 //! token.mark the same, if `token` has no inode number, which the first release would not read
-//! topology   the last topology; see `file`
+//! topology   the last topology, with the product's users; see `file`
 //! proxies    the last list of proxies, if this one has a cluster port or a Sentinel port
 //! members    the metadata group, if no setting names it; see `compat::join`
 //! ```
@@ -32,7 +32,7 @@ use prost::Message;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -321,7 +321,9 @@ pub(crate) fn replace(
 }
 
 fn write_synced(path: &Path, content: impl FnOnce(&File) -> io::Result<Vec<u8>>) -> io::Result<()> {
-    let mut file = File::create(path)?;
+    // A topology has the hashes of the users' passwords.
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     let bytes = content(&file)?;
     file.write_all(&bytes)?;
     file.sync_all()

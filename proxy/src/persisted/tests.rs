@@ -199,17 +199,28 @@ fn a_token_of_the_first_release_stays_readable_for_it_and_copies_are_still_notic
 }
 
 #[test]
+fn only_a_topology_with_users_has_a_format_that_older_releases_refuse() {
+    let mut with_users = persisted(5);
+    with_users.topology.users.insert("shop".into(), Default::default());
+    for (topology, magic) in [(persisted(5), b"CODTOPO1"), (with_users, b"CODTOPO2")] {
+        let bytes = file::encode(topology.clone());
+        assert!(bytes.starts_with(magic));
+        assert_eq!(file::decode(&bytes), Ok(topology));
+    }
+}
+
+#[test]
 fn a_directory_of_a_later_format_is_refused_and_left_as_it_is() {
     let temp = TempDir::new().expect("a directory");
     let mut later = file::encode(persisted(5));
-    later[7] = b'2';
+    later[7] = b'3';
     let files = [(TOPOLOGY, later), (TOKEN, b"a token of a later kind".to_vec())];
     for (name, bytes) in &files {
         fs::write(temp.path().join(name), bytes).expect("a file");
     }
     let refused = DataDir::open(temp.path(), FRESH).expect_err("it is newer").to_string();
     let needs = format!("use release {}", codis_service::release::NAME);
-    assert!(refused.contains("it has format 2") && refused.contains(&needs), "{refused}");
+    assert!(refused.contains("it has format 3") && refused.contains(&needs), "{refused}");
     for (name, bytes) in &files {
         assert_eq!(&fs::read(temp.path().join(name)).expect("it is there"), bytes);
     }

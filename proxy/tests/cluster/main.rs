@@ -42,6 +42,7 @@ mod sentinels;
 mod server_settings;
 mod shapes;
 mod tracking;
+mod users;
 mod waits;
 mod whole_databases;
 mod write_acks;

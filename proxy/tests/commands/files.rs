@@ -31,6 +31,10 @@ fn the_checked_in_files_are_what_the_generator_makes_of_running_servers() {
         read("../docs/reference/commands.md") == made.page.as_bytes(),
         "commands.md is stale: {HOW}"
     );
+    assert!(
+        read("../meta/member/src/users/commands.txt") == made.names.as_bytes(),
+        "commands.txt is stale: {HOW}"
+    );
 }
 
 /// The facts of the releases that the table is made from, if they are installed.

@@ -1,8 +1,14 @@
 //! Creates topologies, and changes them.
 
+use crate::plan::Plan;
 use codis_dataplane::slots::{SLOT_COUNT, slot};
 use codis_dataplane::topology::{Group, GroupIndex, Slot, SlotState, Topology, WriteAcks};
+use codis_dataplane::users::{CentralUsers, DEFAULT};
+use codis_proto::meta::v1 as pb;
 use std::sync::Arc;
+
+/// The rule for the password `sesame`.
+const PASSWORD: &str = "#d0c04f4b1951e4aeaaec8223ed2039e542f3aae805a6fa7f6d794e5afff5d272";
 
 /// The operator's view of the cluster. Each topology is made from it.
 pub(crate) struct Operator {
@@ -14,6 +20,7 @@ pub(crate) struct Operator {
     /// The slots that clients use.
     used: Vec<usize>,
     write_acks: WriteAcks,
+    users: CentralUsers,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,15 +32,29 @@ enum Doing {
     Offline,
 }
 
+/// The default user with the plan's limit, or no users.
+fn users(plan: &Plan) -> CentralUsers {
+    let rules = ["on", if plan.password { PASSWORD } else { "nopass" }, "~*", "&*", "+@all"];
+    let edit = pb::UserEdit {
+        rules: rules.map(String::from).into(),
+        requests_per_second: Some(plan.request_limit),
+        ..Default::default()
+    };
+    let user = codis_state::users::edited(pb::User::default(), &edit, &|_, _| Ok(())).ok();
+    let users = user.filter(|it| it.limits.is_some()).map(|it| (DEFAULT.to_owned(), it));
+    CentralUsers::of(&pb::Topology { users: users.into_iter().collect(), ..Default::default() })
+}
+
 impl Operator {
-    pub(crate) fn new(datasets: Vec<Vec<String>>, names: &[String], write_acks: WriteAcks) -> Self {
+    pub(crate) fn new(datasets: Vec<Vec<String>>, names: &[String], plan: &Plan) -> Self {
         let count = datasets.len();
         Self {
             epoch: 0,
             datasets,
             slots: (0..SLOT_COUNT).map(|slot| (slot % count, Doing::Stable)).collect(),
             used: names.iter().map(|name| usize::from(slot(name.as_bytes()))).collect(),
-            write_acks,
+            write_acks: plan.write_acks,
+            users: users(plan),
         }
     }
 
@@ -79,6 +100,7 @@ impl Operator {
             groups,
             placement: Arc::default(),
             is_v1: false,
+            users: self.users.clone(),
             rules: Default::default(),
         })
     }
@@ -86,7 +108,7 @@ impl Operator {
     /// A topology with all slots offline.
     pub(crate) fn nothing(&mut self) -> Arc<Topology> {
         self.epoch += 1;
-        Arc::new(Topology { epoch: self.epoch, ..Topology::offline() })
+        Arc::new(Topology { epoch: self.epoch, users: self.users.clone(), ..Topology::offline() })
     }
 
     /// Makes all slots available again.

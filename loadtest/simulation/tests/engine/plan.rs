@@ -144,6 +144,8 @@ pub(crate) struct Plan {
     pub(crate) tracks: bool,
     /// What a write needs to be acknowledged.
     pub(crate) write_acks: WriteAcks,
+    /// The default user's limit on requests per second; 0 for none.
+    pub(crate) request_limit: u64,
 }
 
 /// Usually at most `few`, and occasionally up to `many`.
@@ -191,6 +193,7 @@ impl Plan {
             resolves: rng.u8(..4) == 0,
             tracks: !calm && rng.bool(),
             write_acks: WriteAcks::default(),
+            request_limit: 0,
         };
         if large {
             plan.socket_bytes = plan.socket_bytes.max(70_000);
@@ -239,6 +242,9 @@ impl Plan {
         plan.settings.failover_wait_us = [0, 150_000, 5_000_000][rng.usize(..3)];
         if !calm && rng.bool() {
             plan.replicas = plan.replicas.max(1);
+        }
+        if seed % 8 == 5 && bug == Bug::None && mode != Mode::Failovers {
+            plan.request_limit = (plan.clients * plan.requests / rng.usize(1..4)).max(20) as u64;
         }
         if mode == Mode::Failovers {
             plan.only_failovers(rng);

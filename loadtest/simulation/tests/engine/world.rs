@@ -217,7 +217,7 @@ impl World {
             stores: (0..plan.datasets).map(|_| Store::default()).collect(),
             waits: Waits::default(),
             fences: vec![0; plan.datasets],
-            operator: Operator::new(datasets, &names, plan.write_acks),
+            operator: Operator::new(datasets, &names, &plan),
             plan,
             rng,
             now: 0,

@@ -224,6 +224,7 @@ impl World {
             slots: (0..SLOT_COUNT).map(initial).collect(),
             placement: Arc::default(),
             is_v1: false,
+            users: Default::default(),
             rules: Default::default(),
         };
         let mut world = Self {

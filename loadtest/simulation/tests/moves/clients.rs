@@ -214,7 +214,8 @@ impl World {
             target.node = (node + 1) % nodes;
             return;
         }
-        if !self.runs(node) {
+        // Without a topology, it admits nobody.
+        if !self.runs(node) || self.nodes[node].settled == 0 {
             return;
         }
         let session = self.engine(node).on_client_open(id, None);

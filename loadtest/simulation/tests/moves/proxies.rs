@@ -40,7 +40,7 @@ pub(crate) struct Node {
     pub(crate) proxy: usize,
     wires: BTreeMap<BackendId, usize>,
     pub(crate) sessions: BTreeMap<SessionId, usize>,
-    settled: u64,
+    pub(crate) settled: u64,
     touched: bool,
     /// The time for which its next tick is scheduled.
     tick: u64,

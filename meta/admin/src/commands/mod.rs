@@ -22,6 +22,7 @@ mod shape;
 mod slots;
 mod spare;
 mod stops;
+mod user;
 mod watch;
 
 pub(crate) use backup::BackupCommand;
@@ -38,6 +39,7 @@ pub(crate) use sentinel::SentinelCommand;
 pub(crate) use shape::{Apply, Create, Scale};
 pub(crate) use slots::SlotsCommand;
 pub(crate) use spare::SpareCommand;
+pub(crate) use user::{UserCommand, bytes_of, with_marked_rules};
 
 use crate::Failure;
 use crate::cli::{Cli, Command, Group, Wait};
@@ -82,6 +84,7 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Spare(command) => session.spare(command).await,
         Command::Loss(command) => session.loss(command).await,
         Command::Risk(command) => session.risk(command).await,
+        Command::User(command) => session.user(command).await,
         Command::Group(command) => session.group(command).await,
         Command::Slots(command) => session.slots(command).await,
         Command::Placement(command) => session.placement(command).await,

@@ -3,7 +3,7 @@
 use super::Session;
 use super::backup::Source;
 use super::import::{NAMED_MAX, OnConflict, Scope, lacking, which};
-use super::restore_settings::Missing;
+use super::restore_settings::{Missing, user_commands};
 use super::stops::Stops;
 use crate::cli::Consent;
 use crate::output::backups::Listed;
@@ -207,6 +207,7 @@ impl Session {
             Stops::new()?.interrupt(moment.export((&scope, &[]), (file.as_file(), folder))).await?;
         let missing = Missing::of(&layout, &[], None);
         (plan.rules, plan.settings) = (missing.rule_commands(), missing.settings);
+        plan.users = user_commands(&layout, &[]);
         file.as_file().sync_all().map_err(|error| cannot_write(&rdb, error))?;
         file.persist_noclobber(&rdb).map_err(|error| cannot_write(&rdb, error.error))?;
         self.output.json_line(&plan);
@@ -264,6 +265,9 @@ impl Session {
             plan.rules = missing.rule_commands();
         }
         plan.settings = std::mem::take(&mut missing.settings);
+        let is_asked = scope.to.is_empty() && !layout.users.is_empty();
+        let present = if is_asked { self.users().await?.users } else { Vec::new() };
+        plan.users = user_commands(&layout, &present);
         (plan.conflicts, plan.surplus) = (conflicts, Some(found));
         self.output.json_line(&plan);
         self.output.said(&plan.text());

@@ -1,7 +1,8 @@
-//! The placement rules and settings that a backup has, and a product lacks.
+//! The placement rules, settings and users that a backup has, and a product lacks.
 
 use codis_backup::Layout;
 use codis_conventions::shell;
+use codis_member::users::megabytes;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::PlacementRule;
 
@@ -65,4 +66,27 @@ impl Missing {
         };
         self.replaced.iter().map(remove).chain(self.rules.iter().map(add)).collect()
     }
+}
+
+/// The commands that create the users of a backup which are not among the `present` ones.
+pub(super) fn user_commands(layout: &Layout, present: &[api::User]) -> Vec<String> {
+    let is_present =
+        |name: &String| present.iter().any(|it| it.name == *name && !it.rules.is_empty());
+    let mut lines = Vec::new();
+    for (name, user) in layout.users.iter().filter(|(name, _)| !is_present(name)) {
+        let (name, rules) = (shell::word(name), user.rules.iter().map(|rule| shell::word(rule)));
+        let password = if user.needs_password { " --password-file FILE" } else { "" };
+        let rules = Vec::from_iter(rules).join(" ");
+        lines.push(format!("codis-admin user set {name} reset {rules}{password}"));
+        let (requests, bytes, connections) =
+            (user.requests_per_second, user.bytes_per_second, user.connections);
+        if (requests, bytes, connections) != (0, 0, 0) {
+            lines.push(format!(
+                "codis-admin user limit {name} --requests-per-second {requests} --mb-per-second {} \
+                 --connections {connections}",
+                megabytes(bytes)
+            ));
+        }
+    }
+    lines
 }

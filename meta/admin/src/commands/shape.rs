@@ -149,6 +149,9 @@ impl Session {
     ) -> Result<(), Failure> {
         let mode = if shrink_only { Mode::Shrink } else { Mode::Apply };
         let request = api::PlanShapeRequest { prune, brief: check, ..request(mode, read(&file)?) };
+        if request.declaration.as_ref().is_some_and(|declared| declared.users.is_some()) {
+            self.users().await?;
+        }
         if check { self.check_shape(request).await } else { self.reshape(request, order).await }
     }
 
@@ -202,7 +205,9 @@ impl Session {
     ) -> Result<(), Failure> {
         let request = api::PlanShapeRequest { wipe: lists::joined(order.wipe), ..request };
         for attempt in 1.. {
-            let plan = self.plan_shape(&request).await?;
+            let mut plan = self.plan_shape(&request).await?;
+            // It may have the hashes of passwords, and is not printed.
+            let users_change = plan.users_change.take();
             if !self.output.is_for_people() || !plan.steps.is_empty() || plan.obstacles.is_empty() {
                 self.output
                     .line("codis.admin.v1.ShapePlan", &plan, || output::shape::plan(&plan))?;
@@ -214,7 +219,9 @@ impl Session {
                     obstacles.join("\n  ")
                 )));
             }
-            let Some(change) = plan.change.filter(|_| !order.dry_run) else { return Ok(()) };
+            if order.dry_run || plan.change.is_none() && users_change.is_none() {
+                return Ok(());
+            }
             match confirm::answer("this changes the product as shown", order.confirm)? {
                 Answer::Yes => {}
                 Answer::No => return Err(Failure::Said("nothing was done".to_owned())),
@@ -224,8 +231,15 @@ impl Session {
                     ));
                 }
             }
+            let mut expect_epoch = plan.epoch;
+            if let Some(users_change) = users_change {
+                // If another change comes between, the goal is planned again.
+                self.change_users(users_change).await?;
+                expect_epoch += 1;
+            }
+            let Some(change) = plan.change else { return Ok(()) };
             let number = change.goal.as_ref().map_or(0, |goal| goal.number);
-            let call = self.named().map(|call| api::Call { expect_epoch: plan.epoch, ..call });
+            let call = self.named().map(|call| api::Call { expect_epoch, ..call });
             match self
                 .client
                 .call(api::ChangeRequest::new(call, Change::GoalSet(change)), Api::change)

@@ -17,6 +17,7 @@ pub(crate) mod restore;
 mod risks;
 pub(crate) mod shape;
 mod tables;
+mod users;
 mod waiting;
 mod words;
 
@@ -38,6 +39,7 @@ pub(crate) use tables::{
     big_keys, groups, hot_keys, members, placement, proxies, sentinels, server_settings, settings,
     slots, status,
 };
+pub(crate) use users::users;
 pub(crate) use waiting::{MoveBar, Progress, QUIET};
 pub(crate) use words::{
     at_stake, changed, event, history, left, location, noted, problem, problems, released,

@@ -31,6 +31,8 @@ pub(crate) struct Plan {
     pub(crate) rules: Vec<String>,
     /// Commands for the settings that differ.
     pub(crate) settings: Vec<String>,
+    /// Commands for the users that are missing. A backup has no passwords.
+    pub(crate) users: Vec<String>,
     /// The last flush, if the operator has chosen no time and may want the data before it.
     pub(crate) last_flush: Option<String>,
     /// A later backup of the product in another store.
@@ -52,6 +54,7 @@ impl Plan {
             rules: Vec::new(),
             newer: None,
             settings: Vec::new(),
+            users: Vec::new(),
             last_flush: None,
         }
     }
@@ -115,7 +118,11 @@ impl Plan {
             lines.extend(applies.then(|| format!("  {line}")));
         }
         lines.extend(self.last_flush.iter().chain(&self.newer).map(|it| format!("note: {it}")));
-        for (what, commands) in [("placement rules", &self.rules), ("settings", &self.settings)] {
+        for (what, commands) in [
+            ("placement rules", &self.rules),
+            ("settings", &self.settings),
+            ("users and their passwords", &self.users),
+        ] {
             if !commands.is_empty() {
                 lines.push(format!("left out: the backup's {what}. These commands restore them:"));
                 lines.extend(commands.iter().map(|line| format!("  {}", printable(line))));

@@ -1,10 +1,12 @@
 //! What `codis-admin top` shows: a few lines about the whole product, and lists.
 
 use codis_member::load::{self, Meter, Rates};
+use codis_member::users::usage;
 use codis_proto::admin::v1 as api;
-use codis_proto::link::v1::BusyClient;
+use codis_proto::link::v1::{BusyClient, UserUsage};
 use codis_proto::meta::v1::Presence;
 use codis_service::latency::percentile_us;
+use codis_state::users::DEFAULT;
 use indicatif::{BinaryBytes, FormattedDuration};
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -85,6 +87,7 @@ impl Content {
                 hot_keys(proxies),
                 big_keys(proxies),
                 clients(proxies),
+                users(proxies),
             ],
             outdated: None,
         }
@@ -310,6 +313,32 @@ fn clients(proxies: &[api::Proxy]) -> List {
         title: "Busiest clients",
         columns: &["client", "name", "user", "requests/s", "bytes/s", "proxy"],
         rows: load::busy_clients(all, BUSIEST_MAX).into_iter().map(row).collect(),
+    }
+}
+
+/// The users that are in use, if there are others than the default one.
+fn users(proxies: &[api::Proxy]) -> List {
+    let mut all = Vec::from_iter(usage(load::present(proxies).map(|(stats, _)| stats)));
+    if matches!(all[..], [(DEFAULT, UserUsage { held_us: 0, refusals: 0, .. })]) {
+        all.clear();
+    }
+    all.sort_by_key(|(_, usage)| Reverse(usage.requests_per_second));
+    let row = |(name, usage): (&str, UserUsage)| {
+        // The seconds of waiting per second are the connections that wait.
+        let held = usage.held_us_per_second as f64 / 1e6;
+        vec![
+            plain(name),
+            plain(count(usage.requests_per_second)),
+            plain(BinaryBytes(usage.bytes_per_second)),
+            plain(count(usage.connections)),
+            cell(format!("{held:.1}"), if held > 0.0 { Tone::Warning } else { Tone::Plain }),
+            plain(count(usage.refusals)),
+        ]
+    };
+    List {
+        title: "Users",
+        columns: &["user name", "requests/s", "bytes/s", "connections", "held back", "refusals"],
+        rows: all.into_iter().take(BUSIEST_MAX).map(row).collect(),
     }
 }
 

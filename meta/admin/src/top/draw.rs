@@ -47,7 +47,7 @@ const SPACING: usize = 2;
 const CUT_MIN: usize = 21;
 
 const HELP: &str =
-    "q quit   Tab, 1-6 single list   0 all lists   \u{2191} \u{2193} PgUp PgDn scroll";
+    "q quit   Tab, 1-7 single list   0 all lists   \u{2191} \u{2193} PgUp PgDn scroll";
 
 /// What the operator has chosen to see.
 #[derive(Debug, Default)]

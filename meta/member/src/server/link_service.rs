@@ -5,12 +5,23 @@ use std::sync::Arc;
 
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::link_server::Link;
-use codis_proto::link::v1::{ConfigSetReply, ConfigSetRequest, MemberMessage, ProxyMessage};
+use codis_proto::link::v1::{
+    AclChangeReply, AclChangeRequest, AclLogReply, ConfigSetReply, ConfigSetRequest, MemberMessage,
+    ProxyMessage, ReadAclLog,
+};
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::admin::server_settings;
-use super::serving::Services;
+use super::admin::{server_settings, users};
+use super::serving::{Services, Serving};
+
+impl Services {
+    fn leading(&self) -> Result<Arc<Serving>, Status> {
+        let serving = self.begun()?;
+        let leads = serving.node.standing().borrow().leads;
+        if leads { Ok(serving) } else { Err(Status::unavailable("this member is not the leader")) }
+    }
+}
 
 #[tonic::async_trait]
 impl Link for Services {
@@ -29,15 +40,24 @@ impl Link for Services {
         &self,
         request: Request<ConfigSetRequest>,
     ) -> Result<Response<ConfigSetReply>, Status> {
-        let serving = self.begun()?;
-        if !serving.node.standing().borrow().leads {
-            return Err(Status::unavailable("this member is not the leader"));
-        }
+        let serving = self.leading()?;
         let request = request.map(|ConfigSetRequest { values, operator }| {
             let call = Some(api::Call { operator, ..api::Call::default() });
             api::SetServerSettingsRequest { call, values, remove: Vec::new() }
         });
         server_settings::set(&serving, request).await?;
         Ok(Response::new(ConfigSetReply {}))
+    }
+
+    async fn acl_change(
+        &self,
+        request: Request<AclChangeRequest>,
+    ) -> Result<Response<AclChangeReply>, Status> {
+        Ok(Response::new(users::change_for_client(&*self.leading()?, request).await?))
+    }
+
+    async fn acl_log(&self, request: Request<ReadAclLog>) -> Result<Response<AclLogReply>, Status> {
+        let entries = self.leading()?.links.acl_log(request.into_inner()).await?;
+        Ok(Response::new(AclLogReply { entries }))
     }
 }

@@ -178,6 +178,10 @@ impl Operations for FakeServers {
         None
     }
 
+    async fn knows(&self, _: &str, _: &str) -> Option<bool> {
+        None
+    }
+
     async fn enforce_settings(&self) -> OperationResult<()> {
         Err(OperationError::NoServer)
     }

@@ -18,6 +18,7 @@ fn code(rule: Rule) -> Code {
         | Rule::ServerUnknown
         | Rule::ProxyUnknown
         | Rule::SentinelUnknown
+        | Rule::UserUnknown
         | Rule::SettingUnknown => Code::NotFound,
         // Temporary: a member creates the product as soon as a new group has a leader.
         Rule::NoProduct => Code::Unavailable,

@@ -115,6 +115,10 @@ impl Operations for Reconciler {
         self.settings.read(addr, name).await
     }
 
+    async fn knows(&self, addr: &str, name: &str) -> Option<bool> {
+        self.settings.knows(addr, name).await
+    }
+
     async fn enforce_settings(&self) -> Result<()> {
         self.settings.enforce(&self.context, |_| true).await
     }

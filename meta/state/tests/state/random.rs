@@ -113,6 +113,7 @@ impl Draw<'_> {
             55..67 => self.promotion(),
             67..74 => self.sync(),
             74..92 => self.proxy(),
+            92..94 if self.rng.bool() => self.user(),
             92..94 => self.setting(),
             94 if self.rng.u8(..) < 64 => {
                 let risk = Some(pb::Risk { code: "Some".into(), group: self.rng.u32(0..3) });
@@ -258,6 +259,18 @@ impl Draw<'_> {
                 ack(&all)
             }
         }
+    }
+
+    fn user(&mut self) -> Change {
+        let name = ["default", "shop", "jobs"][self.rng.usize(..3)].to_owned();
+        let rules = ["on", "reset", "nopass", "~*", "~a", "+get", "(-get)", "wrong"];
+        let rules = (0..self.rng.u8(..3)).map(|_| rules[self.rng.usize(..rules.len())].to_owned());
+        let (rules, connections) = (rules.collect(), self.rng.bool().then(|| self.rng.u32(..2)));
+        let edit = pb::UserEdit { name, rules, connections, ..Default::default() };
+        Change::UsersChange(match self.rng.u8(..4) {
+            0 => pb::UsersChange { remove: vec![edit.name], edits: Vec::new() },
+            _ => pb::UsersChange { remove: Vec::new(), edits: vec![edit] },
+        })
     }
 
     fn placement(&mut self) -> Change {

@@ -119,3 +119,23 @@ fn proxies_are_told_how_to_treat_scripts_and_whether_a_dead_master_is_replaced()
     let sentinel = pb::SentinelAdd { address: "10.0.9.1:26379".into() };
     assert_eq!(rules_after(pb::command::Change::SentinelAdd(sentinel)), Some((refuse, false)));
 }
+
+#[test]
+fn a_proxy_follows_the_users_by_their_changes() {
+    let mut cluster = Cluster::with_groups(1);
+    let edit = |name: &str, rule: &str, connections| {
+        let (name, rules) = (name.to_owned(), vec![rule.to_owned()]);
+        pb::UserEdit { name, rules, connections, ..Default::default() }
+    };
+    for (edits, remove, count) in [
+        (vec![edit("a", "on", None), edit("b", "+get", None)], vec![], 2),
+        (vec![edit("a", "nopass", Some(3))], vec![], 2),
+        (vec![], vec!["a".to_owned()], 1),
+    ] {
+        let mut followed = cluster.state.topology().clone();
+        cluster.ok(pb::command::Change::UsersChange(pb::UsersChange { edits, remove }));
+        let change = codis_state::delta::diff(&followed, cluster.state.topology());
+        codis_state::delta::apply(&mut followed, &change).expect("the change fits");
+        assert_eq!((&followed, followed.users.len()), (cluster.state.topology(), count));
+    }
+}

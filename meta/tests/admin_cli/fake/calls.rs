@@ -554,6 +554,20 @@ impl Admin for Fake {
         Err(Status::unimplemented("it is tested with real servers"))
     }
 
+    async fn list_users(
+        &self,
+        _: Request<pb::ListUsersRequest>,
+    ) -> Result<Response<pb::Users>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn change_users(
+        &self,
+        _: Request<pb::ChangeUsersRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
     async fn check_settings(
         &self,
         _: Request<pb::SetSettingsRequest>,

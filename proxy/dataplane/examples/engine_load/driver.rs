@@ -6,7 +6,8 @@ use codis_dataplane::engine::{Engine, Settings};
 use codis_dataplane::ids::{BackendId, SessionId};
 use codis_dataplane::slots::{SLOT_COUNT, slot};
 use codis_dataplane::topology::{Group, GroupIndex, Slot, SlotState, Topology};
-use codis_proto::meta::v1::PlacementRule;
+use codis_dataplane::users::{CentralUsers, DEFAULT};
+use codis_proto::meta::v1::{self as pb, PlacementRule};
 use codis_state::placement::Placement;
 use std::sync::Arc;
 
@@ -51,7 +52,7 @@ impl Load {
             let backend = number % BACKENDS;
             let key = key(backend, number);
             match name {
-                "get" | "placed" => {
+                "get" | "placed" | "limited" => {
                     request(&mut requests, &[b"GET", key.as_bytes()]);
                     bulk(&mut replies[backend], &VALUE);
                 }
@@ -80,6 +81,20 @@ impl Load {
             (0..5).for_each(|_| bulk(backend, &VALUE));
         }
     }
+}
+
+/// The default user with all permissions, and with all three limits.
+fn limited_default() -> CentralUsers {
+    let edit = pb::UserEdit {
+        name: DEFAULT.into(),
+        rules: ["on", "nopass", "~*", "&*", "+@all"].map(String::from).into(),
+        requests_per_second: Some(1 << 30),
+        bytes_per_second: Some(1 << 40),
+        connections: Some(SESSIONS),
+    };
+    let user = codis_state::users::edited(pb::User::default(), &edit, &|_, _| Ok(()));
+    let users = [(edit.name, user.expect("the rules are valid"))].into();
+    CentralUsers::of(&pb::Topology { users, ..Default::default() })
 }
 
 /// An engine with its sessions and backends.
@@ -112,8 +127,8 @@ impl Drive for Driver {
 
 impl Driver {
     /// Connects sessions and backends. None of the `rules` placement rules matches a key of the
-    /// load.
-    pub(crate) fn new(rules: usize) -> Self {
+    /// load, and it stays below the limits of a user that `is_limited`.
+    pub(crate) fn new(rules: usize, is_limited: bool) -> Self {
         let rule = |number| PlacementRule {
             database: None,
             keys: format!("{}{number}:<queue>:*", ["bull", "rq", "resque", "asgi"][number % 4]),
@@ -142,6 +157,7 @@ impl Driver {
             slots: slots.collect(),
             placement: Arc::new(Placement::of(&rules).unwrap_or_default()),
             is_v1: false,
+            users: if is_limited { limited_default() } else { CentralUsers::default() },
             rules: Default::default(),
         }));
         let (sessions, backends) = (Vec::new(), Vec::new());

@@ -1,5 +1,6 @@
 //! Runs a fixed load on the engine alone, to count its instructions: `engine_load
-//! <get|set|mget|placed> <turns>`. `placed` is GET with 50 placement rules.
+//! <get|set|mget|placed|limited> <turns>`. `placed` is GET with 50 placement rules, and `limited`
+//! GET by a user with limits.
 //!
 //! The load has 16 sessions, 2 backends, 16 requests per session and turn, and values of 64 bytes.
 //! Buffers are passed in and out as by the real driver. `bench/instructions.sh` runs it under
@@ -18,10 +19,10 @@ fn main() {
     let load = Load::named(&name);
     let turns: Option<u64> = args.next().and_then(|turns| turns.parse().ok());
     let (Some(load), Some(turns)) = (load, turns) else {
-        println!("usage: engine_load <get|set|mget|placed> <turns>");
+        println!("usage: engine_load <get|set|mget|placed|limited> <turns>");
         std::process::exit(2);
     };
-    let mut driver = Driver::new(if name == "placed" { 50 } else { 0 });
+    let mut driver = Driver::new(if name == "placed" { 50 } else { 0 }, name == "limited");
     let mut replies = 0;
     for turn in 1..=turns {
         replies += driver.turn_at(turn * TURN_US, &load);

@@ -265,6 +265,14 @@ pub enum Local {
     AclDryRun,
     /// `ACL GENPASS [bits]`
     AclGenPass,
+    /// `ACL SETUSER name [rule ...]`
+    AclSetUser,
+    /// `ACL DELUSER name ...`
+    AclDelUser,
+    /// `ACL LOG [count|RESET]`
+    AclLog,
+    /// `ACL SAVE`
+    AclSave,
     /// `READONLY`
     ReadOnly,
     /// `READWRITE`

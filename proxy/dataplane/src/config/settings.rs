@@ -52,8 +52,9 @@ settings! {
         /// Users and their permissions, in one [[users]] section each: name, passwords (a list of
         /// their SHA-256 in hex) or no_password, commands (rules such as "+@read -keys
         /// +client|id"), keys (patterns such as "app:*" or "%R~app:*"), channels (patterns) and
-        /// enabled. Without any section, there is only the default user, who may do everything and
-        /// whose password is session_auth. See docs/operating/security.md#users.
+        /// enabled. Without a section, the default user may do everything, and its password is
+        /// session_auth. Users of the metadata group replace those of the same name. See
+        /// docs/reference/users.md.
         (Live) users: Users = Users::default();
         /// Whether admin_addr (also that of [meta]) is open to this machine only while product_auth
         /// is empty. See docs/operating/security.md.

@@ -9,6 +9,7 @@ use crate::ids::{BackendId, SessionId};
 use crate::messages::Census;
 use crate::peers::View;
 use crate::topology::Address;
+use codis_proto::link::v1::{Demand, Shares};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ impl Engine {
         flags.set(Flags::MONITORED, self.monitors.on());
         let session = self.core.open_session(client, peer, flags);
         self.drain.on_session(&self.core, session);
+        self.quotas.mark(&mut self.core, session);
         session
     }
 
@@ -37,7 +39,7 @@ impl Engine {
         match entrance.port {
             Port::Ordinary => {}
             Port::Cluster => target.flags.insert(Flags::STEERED),
-            Port::Sentinel => target.flags.remove(Flags::AUTHENTICATED),
+            Port::Sentinel => target.flags.remove(Flags::AUTHENTICATED | Flags::LIMITED),
         }
         session
     }
@@ -64,6 +66,7 @@ impl Engine {
         if self.core.sessions.contains(session) {
             self.core.on_client_lost(session);
             self.end_session(session);
+            self.quotas.leave(&mut self.core, session);
             self.core.remove_session(session);
         }
     }
@@ -177,6 +180,7 @@ impl Engine {
 
     /// The driver has sent bytes of a session's output.
     pub fn on_client_sent(&mut self, session: SessionId, bytes: usize) {
+        self.quotas.on_sent(&self.core, session, bytes);
         self.core.on_client_sent(session, bytes);
     }
 
@@ -327,6 +331,16 @@ impl Engine {
     /// Ends the pause, if there is one.
     pub fn unpause_clients(&mut self) {
         self.pause.unpause_clients(&mut self.core);
+    }
+
+    /// What the shard needs of the users' limits. Ask several times per second.
+    pub fn demand(&mut self) -> Demand {
+        self.quotas.demand(&mut self.core)
+    }
+
+    /// Sets the shard's part of the users' limits.
+    pub fn on_shares(&mut self, shares: &Shares) {
+        self.quotas.on_shares(&mut self.core, shares);
     }
 
     /// The slow log, newest first.

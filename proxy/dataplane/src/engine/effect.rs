@@ -106,6 +106,8 @@ pub enum Effect {
         /// The server.
         address: Address,
     },
+    /// A user has run short of this shard's share of its limits. Others may have some to spare.
+    Short,
     /// Operators need to know that a client has sent FLUSHALL or FLUSHDB.
     Flush(Box<codis_proto::meta::v1::Flush>),
     /// The other shards and proxies need to know the scripts of this one.

@@ -36,6 +36,8 @@ impl Engine {
         match event {
             Event::Rejected(session) => _ = self.transactions.abort(&mut self.core, session),
             Event::LaneChanged(session) => self.trackers.on_lane_changed(&mut self.core, session),
+            Event::UserChanged(session) => self.quotas.on_user_changed(&mut self.core, session),
+            Event::Denied(session, entry) => self.log_denied(session, *entry),
             Event::SlowHit { session, request, elapsed_us } => {
                 self.slowlog.log_slow_hit(&self.core, session, &request, elapsed_us);
             }
@@ -155,6 +157,12 @@ impl Engine {
     /// longer names are closed once everything in flight on them is answered.
     pub fn on_topology(&mut self, topology: &Arc<Topology>) {
         let before = self.core.routes.topology.epoch;
+        // A new product has its users, which are none, at epoch 0.
+        let is_news = topology.epoch > before || !self.core.central.are_known();
+        if is_news && topology.users.are_known() && topology.users != self.core.central {
+            self.core.central = topology.users.clone();
+            self.on_users();
+        }
         if topology.epoch <= before {
             return;
         }
@@ -183,14 +191,25 @@ impl Engine {
         self.handle_events();
     }
 
+    /// The users of the settings or of the topology may have changed.
+    fn on_users(&mut self) {
+        if acl::take_users(&mut self.core) {
+            let watchers = self.modes.of_removed_users(&self.core);
+            for session in self.pubsub.forbidden_subscribers(&self.core).into_iter().chain(watchers)
+            {
+                self.core.cut(session, CutReason::Killed);
+            }
+            self.quotas.on_users(&mut self.core);
+            self.core.schedule_sweep();
+            self.handle_events();
+        }
+    }
+
     /// Applies changed settings. Settings that are read once per connection (passwords, parallel
     /// connections) apply to new connections only.
     pub fn on_settings(&mut self, settings: Settings) {
-        if acl::take_settings(&mut self.core, settings) {
-            for session in self.pubsub.forbidden_subscribers(&self.core) {
-                self.core.cut(session, CutReason::Killed);
-            }
-        }
+        self.core.settings = settings;
+        self.on_users();
         for (_, session) in self.core.sessions.iter_mut() {
             session.window.limit(self.core.settings.session_requests_max);
         }
@@ -279,6 +298,7 @@ impl Engine {
             .min(self.pause.due_us())
             .min(self.blocking.due_us())
             .min(self.cache.due_us())
+            .min(self.quotas.due_us())
             .min(self.access.due_us())
             .min(self.pubsub.due_us())
             .min(self.versions.due_us())
@@ -298,6 +318,9 @@ impl Engine {
         self.blocking.wake_due_waiters(&mut self.core);
         if self.cache.due_us() <= now_us {
             self.cache.end_late_waits(&mut self.core);
+        }
+        if self.quotas.due_us() <= now_us {
+            self.resume_limited();
         }
         self.access.log_due_failures(&self.core);
         if self.pubsub.due_us() <= now_us {

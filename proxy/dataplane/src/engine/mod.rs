@@ -38,6 +38,7 @@ pub use self::core::connections::output::Segment;
 pub use effect::Effect;
 pub use flow::large::Intake;
 pub use flow::relay::{Parcel, Unread};
+pub use inspect::acl_log::{AclLog, ENTRIES_MAX as ACL_LOG_ENTRIES_MAX};
 pub use inspect::audit::Audit;
 pub use settings::{HotKeySettings, Settings};
 
@@ -51,6 +52,7 @@ use crate::engine::features::cache::Cache;
 use crate::engine::features::fanout::FanOuts;
 use crate::engine::features::modes::Modes;
 use crate::engine::features::pubsub::PubSub;
+use crate::engine::features::quotas::Quotas;
 use crate::engine::features::tracking::Trackers;
 use crate::engine::inspect::monitor::Monitors;
 use crate::engine::inspect::slowlog::Slowlog;
@@ -72,6 +74,7 @@ pub struct Engine {
     fans: FanOuts,
     cache: Cache,
     modes: Modes,
+    quotas: Quotas,
 
     learned: Learned,
     versions: Versions,
@@ -80,6 +83,7 @@ pub struct Engine {
 
     monitors: Monitors,
     slowlog: Slowlog,
+    acl_log: AclLog,
     traffic: Traffic,
 
     drain: Drain,
@@ -108,12 +112,14 @@ impl Engine {
             fans: FanOuts::default(),
             cache: Cache::default(),
             modes: Modes::default(),
+            quotas: Quotas::default(),
             learned: Learned::default(),
             versions: Versions::default(),
             pause: Pause::default(),
             access: Access::default(),
             monitors: Monitors::default(),
             slowlog: Slowlog::default(),
+            acl_log: AclLog::default(),
             traffic,
             drain: Drain::default(),
             running: None,

@@ -121,6 +121,7 @@ impl Engine {
         let topology = Arc::clone(&self.core.routes.topology);
         fresh.on_view(self.modes.view());
         *self = fresh;
+        self.quotas.on_users(&mut self.core);
         self.on_topology(&topology);
     }
 }

@@ -19,7 +19,7 @@ pub struct Settings {
     pub follows_group: bool,
     /// The password of the backends; empty if there is none.
     pub product_auth: String,
-    /// The users that clients can log in as. `session_auth` is the default user's password.
+    /// The users of the configuration. `session_auth` is the default user's password.
     pub users: crate::users::Users,
     /// Limits on one request.
     pub limits: Limits,

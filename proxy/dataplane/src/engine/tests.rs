@@ -32,6 +32,7 @@ mod timeouts;
 mod tracking;
 mod traffic;
 mod transactions;
+mod users;
 mod waits;
 mod write_acks;
 
@@ -152,6 +153,7 @@ fn one_group(epoch: u64, master: &str, replicas: &[&str]) -> Arc<Topology> {
         slots: vec![slot; SLOT_COUNT],
         placement: Arc::default(),
         is_v1: false,
+        users: Default::default(),
         rules: Default::default(),
     })
 }

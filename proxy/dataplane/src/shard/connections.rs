@@ -256,6 +256,7 @@ mod tests {
             slots,
             placement: Arc::default(),
             is_v1: false,
+            users: Default::default(),
             rules: Default::default(),
         }));
         let mut connections = Connections::default();

@@ -60,6 +60,7 @@ impl Shard {
                     }
                 }
                 Effect::Busy { address } => self.tell(ControlMessage::Busy(address)),
+                Effect::Short => self.tell(ControlMessage::Short),
                 Effect::Flush(flush) => self.tell(ControlMessage::Flush(flush)),
                 Effect::Scripts { news, waiter } => {
                     self.tell(ControlMessage::Scripts { shard: self.number, news, waiter });

@@ -120,6 +120,17 @@ impl Shard {
                 give(done, ());
             }
             ShardMessage::Slowlog(answer) => give(answer, self.engine.slowlog()),
+            ShardMessage::AclLog(read, answer) => {
+                let mut entries = Vec::new();
+                self.work(None, |engine| entries = engine.acl_log(read));
+                give(answer, entries);
+            }
+            ShardMessage::Demand(answer) => {
+                let mut demand = Default::default();
+                self.work(None, |engine| demand = engine.demand());
+                give(answer, demand);
+            }
+            ShardMessage::Shares(shares) => self.insist(|engine| engine.on_shares(&shares)),
             ShardMessage::Monitoring { shards, done } => {
                 self.insist(|engine| engine.on_monitoring(&shards));
                 give(done, ());

@@ -126,6 +126,25 @@ metrics! {
     }
 }
 
+metrics! {
+    /// Metrics of one user.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+    pub struct UserMetrics {
+        /// Requests of the user.
+        Counter requests: "codis_user_requests_total";
+        /// Bytes read from the user's clients.
+        Counter bytes_in: "codis_user_received_bytes_total";
+        /// Bytes sent to the user's clients.
+        Counter bytes_out: "codis_user_sent_bytes_total";
+        /// Connections that are logged in as the user now.
+        Gauge connections: "codis_user_connections";
+        /// How long the user's connections have waited for its limits, all together.
+        Counter held_us: "codis_user_held_seconds_total";
+        /// The user's forbidden requests, wrong passwords, and connections over its limit.
+        Counter refusals: "codis_user_refusals_total";
+    }
+}
+
 /// One backend connection at one moment.
 #[derive(Debug, Clone)]
 pub struct BackendStats {
@@ -265,6 +284,8 @@ pub struct ShardStats {
     pub errors: BTreeMap<String, u64>,
     /// By command: (name, counters). Only commands that were called.
     pub commands: Vec<(&'static str, CommandStats)>,
+    /// By user. Only users that were used.
+    pub users: BTreeMap<String, UserMetrics>,
     /// One entry per backend connection.
     pub backends: Vec<BackendStats>,
     /// One entry per master that the shard has connections to.

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::address::check_server;
 use crate::slots::SLOT_COUNT;
+use crate::users::CentralUsers;
 use codis_conventions::identity::GROUP_ID_MAX;
 use codis_proto::meta::v1 as pb;
 use codis_state::placement::Placement;
@@ -85,6 +86,7 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
         groups: named.iter().map(|group| read_group(topology, group, datacenter)).collect(),
         placement: Arc::new(Placement::of(&topology.placement).map_err(NotATopology::Placement)?),
         is_v1: topology.moves.is_some(),
+        users: CentralUsers::of(topology),
         rules: topology.rules.map_or_else(Rules::default, |rules| Rules {
             script_keys: rules.script_keys(),
             checks_functions: rules.checks_functions,

@@ -5,26 +5,32 @@
 //! about them. For such commands, the rules themselves are checked.
 
 use crate::command::{self, COMMANDS, CommandId, ids, lookup_full_name};
+use crate::resp::Request;
+use codis_state::users::rules::is_command_name;
 
 /// The number of words in a set with one bit per command.
 const WORDS: usize = COMMANDS.len() / 64 + 1;
 
-/// A set of commands, with the rules that it was made from.
-#[derive(Debug, Clone, PartialEq)]
+/// The commands that only a rule with their own name allows. They concern all proxies, and rules
+/// such as `+@all` were written when they were refused.
+pub(super) const MANAGING: [CommandId; 3] = [ids::ACL_SETUSER, ids::ACL_DELUSER, ids::ACL_LOG];
+
+/// A set of commands, with the rules that it was made from. The default is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct CommandSet {
     bits: [u64; WORDS],
+    /// Commands that are allowed with one first argument, as by `+select|0`.
+    first_arguments: Vec<(CommandId, String)>,
     rules: Vec<String>,
 }
 
 impl CommandSet {
     /// Every command.
     pub(super) fn all() -> Self {
-        Self { bits: [u64::MAX; WORDS], rules: vec!["+@all".into()] }
-    }
-
-    /// An empty set.
-    pub(super) fn none() -> Self {
-        Self { bits: [0; WORDS], rules: Vec::new() }
+        let rules = vec!["+@all".into()];
+        let mut all = Self { bits: [u64::MAX; WORDS], rules, ..Self::default() };
+        MANAGING.into_iter().for_each(|id| all.set(id, false));
+        all
     }
 
     /// Applies rules to an empty set. They may be in upper or lower case.
@@ -32,7 +38,7 @@ impl CommandSet {
     /// # Errors
     /// A sentence about the first invalid rule.
     pub(super) fn of(rules: &str) -> Result<Self, String> {
-        let mut set = Self::none();
+        let mut set = Self::default();
         for rule in rules.to_ascii_lowercase().split_whitespace() {
             let rule = match rule {
                 "allcommands" => "+@all",
@@ -51,12 +57,12 @@ impl CommandSet {
             (_, Some(what)) => (false, what),
             _ => return Err(format!("the rule {rule:?} begins with neither + nor -")),
         };
-        if !is_word(what.strip_prefix('@').unwrap_or(what)) {
+        if !is_command_name(what) {
             return Err(format!("the rule {rule:?} names no command"));
         }
         let named: Vec<CommandId> = match what.strip_prefix('@') {
             Some("all") => {
-                self.bits = [if allow { u64::MAX } else { 0 }; WORDS];
+                *self = if allow { Self::all() } else { Self::default() };
                 self.rules = vec![rule.to_owned()];
                 return Ok(());
             }
@@ -73,15 +79,34 @@ impl CommandSet {
             },
         };
         for id in named {
-            let (word, bit) = (usize::from(id.0) / 64, 1 << (id.0 % 64));
-            if allow {
-                self.bits[word] |= bit;
-            } else {
-                self.bits[word] &= !bit;
+            if !allow || !MANAGING.contains(&id) || id.command().name == what {
+                self.set(id, allow);
             }
         }
+        self.first_arguments.extend(first_argument(what).filter(|_| allow));
         self.rules.push(rule.to_owned());
         Ok(())
+    }
+
+    fn set(&mut self, id: CommandId, allow: bool) {
+        let (word, bit) = (usize::from(id.0) / 64, 1 << (id.0 % 64));
+        self.bits[word] = if allow { self.bits[word] | bit } else { self.bits[word] & !bit };
+        self.first_arguments.retain(|(of, _)| *of != id);
+    }
+
+    /// Whether the command of a request is allowed with its first argument.
+    pub(super) fn allows(&self, id: CommandId, request: &Request<'_>) -> bool {
+        let is_it = |(of, argument): &(CommandId, String)| {
+            *of == id
+                && request.len() > 1
+                && request.arg(1).eq_ignore_ascii_case(argument.as_bytes())
+        };
+        self.has(id) || self.first_arguments.iter().any(is_it)
+    }
+
+    /// Whether a command is allowed with any first argument.
+    pub(super) fn may_have(&self, id: CommandId) -> bool {
+        self.has(id) || self.first_arguments.iter().any(|(of, _)| *of == id)
     }
 
     pub(super) fn has(&self, id: CommandId) -> bool {
@@ -100,7 +125,7 @@ impl CommandSet {
     /// servers.
     pub(super) fn is_all(&self) -> bool {
         let forbids = |rule: &String| rule.starts_with('-');
-        self.bits.iter().all(|word| *word == u64::MAX) && !self.rules.iter().any(forbids)
+        self.rules.first().is_some_and(|rule| rule == "+@all") && !self.rules.iter().any(forbids)
     }
 
     /// The rules for commands and categories that are not in the table. Module commands, which have
@@ -108,7 +133,11 @@ impl CommandSet {
     pub(super) fn unknown(&self) -> impl Iterator<Item = &str> {
         let known = |rule: &&str| match rule[1..].strip_prefix('@') {
             Some(category) => category == "all" || command::CATEGORIES.contains(&category),
-            None => rule.contains('.') || lookup_full_name(&rule.as_bytes()[1..]).is_some(),
+            None => {
+                rule.contains('.')
+                    || lookup_full_name(&rule.as_bytes()[1..]).is_some()
+                    || rule.strip_prefix('+').and_then(first_argument).is_some()
+            }
         };
         self.rules.iter().map(String::as_str).filter(move |rule| !known(rule))
     }
@@ -128,8 +157,9 @@ impl CommandSet {
     }
 }
 
-/// Whether `name` could be a command, a subcommand with its container, or a category.
-fn is_word(name: &str) -> bool {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-|".contains(&byte);
-    !name.is_empty() && name.bytes().all(fits)
+/// Splits a name such as `select|0`, whose command has no subcommands.
+fn first_argument(name: &str) -> Option<(CommandId, String)> {
+    let (command, argument) = name.split_once('|')?;
+    let id = lookup_full_name(command.as_bytes()).filter(|id| id.command().subcommands == 0)?;
+    Some((id, argument.to_owned()))
 }

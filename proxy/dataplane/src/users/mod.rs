@@ -1,98 +1,50 @@
 //! Users and their permissions, following Redis's ACLs.
 //!
-//! Users are configured as `[[users]]`. AUTH and HELLO look up a user by name and password. The
+//! Users come from `[[users]]` and from the metadata group. AUTH and HELLO look one up. The
 //! engine checks the user's permissions before it routes a request. Names, rules and error texts
 //! are those of Redis 7.
 //!
 //! This module is pure: it may use [`crate::command`], and knows nothing about sessions.
 
+mod central;
 mod commands;
 mod patterns;
+mod permissions;
 mod read;
 mod server;
 mod show;
 #[cfg(test)]
 mod tests;
 
-use crate::command::{self, CommandId, KeyFlags, Route, glob_matches_exactly, ids};
+use crate::command::CommandId;
 use crate::resp::Request;
-use commands::CommandSet;
+pub use central::CentralUsers;
+use codis_proto::meta::v1::UserLimits;
+pub use codis_state::users::DEFAULT;
+pub use permissions::{Denied, Permissions};
 pub use server::{Rules, ServerUser};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
-
-/// The user of every session before AUTH.
-pub const DEFAULT: &str = "default";
 
 /// The SHA-256 hash of a password.
 type Hash = [u8; 32];
 
-/// A pattern for keys, with the kind of access that it allows.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct KeyPattern {
-    read: bool,
-    write: bool,
-    glob: String,
-}
-
 /// One user.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
     name: String,
     enabled: bool,
     /// Any password is accepted.
     no_password: bool,
     passwords: Vec<Hash>,
-    commands: CommandSet,
-    keys: Vec<KeyPattern>,
-    channels: Vec<String>,
-}
-
-/// Why a user may not do something.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Denied {
-    /// The command, with its full name.
-    Command(&'static str),
-    /// A key.
-    Key(Vec<u8>),
-    /// A channel.
-    Channel(Vec<u8>),
-    /// An option of SORT that can read any key.
-    SortOption(&'static str),
-}
-
-impl Denied {
-    /// The error reply for the client.
-    #[must_use]
-    pub fn error(&self) -> String {
-        let what = match self {
-            Self::Command(name) => {
-                return format!("NOPERM this user has no permissions to run the '{name}' command");
-            }
-            Self::SortOption(option) => {
-                return format!(
-                    "ERR {option} option of SORT denied due to insufficient ACL permissions."
-                );
-            }
-            Self::Key(_) => "keys",
-            Self::Channel(_) => "channels",
-        };
-        format!("NOPERM this user has no permissions to access one of the {what} used as arguments")
-    }
-
-    /// The reply to ACL DRYRUN.
-    #[must_use]
-    pub fn dry(&self) -> String {
-        let named = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let what = match self {
-            Self::Command(name) => format!("run the '{name}' command"),
-            Self::Key(key) => format!("access the '{}' key", named(key)),
-            Self::Channel(channel) => format!("access the '{}' channel", named(channel)),
-            Self::SortOption(option) => format!("read all keys, which {option} of SORT needs"),
-        };
-        format!("This user has no permissions to {what}")
-    }
+    permissions: Permissions,
+    /// Further sets of permissions. One set must allow a whole request.
+    selectors: Vec<Permissions>,
+    limits: Option<UserLimits>,
+    /// When the metadata group created it; 0 for a user of the configuration.
+    created_epoch: u64,
 }
 
 impl User {
@@ -103,23 +55,8 @@ impl User {
             name: name.into(),
             enabled: true,
             no_password: true,
-            passwords: Vec::new(),
-            commands: CommandSet::all(),
-            keys: vec![KeyPattern { read: true, write: true, glob: "*".into() }],
-            channels: vec!["*".into()],
-        }
-    }
-
-    /// The placeholder for a removed user.
-    fn nobody() -> Self {
-        Self {
-            name: String::new(),
-            enabled: false,
-            no_password: false,
-            passwords: Vec::new(),
-            commands: CommandSet::none(),
-            keys: Vec::new(),
-            channels: Vec::new(),
+            permissions: Permissions::all(),
+            ..Self::default()
         }
     }
 
@@ -159,6 +96,14 @@ impl User {
         self.enabled && right.into()
     }
 
+    /// Whether every login that `earlier` accepts succeeds.
+    #[must_use]
+    pub fn has_logins_of(&self, earlier: &Self) -> bool {
+        let has_passwords =
+            !earlier.no_password && earlier.passwords.iter().all(|it| self.passwords.contains(it));
+        !earlier.enabled || self.enabled && (self.no_password || has_passwords)
+    }
+
     /// Whether the default user can be used without AUTH.
     #[must_use]
     pub fn needs_no_password(&self) -> bool {
@@ -171,99 +116,60 @@ impl User {
         !self.is_all_powerful()
     }
 
-    /// Whether the user has all permissions.
+    /// Whether the user has all permissions. Those to manage users are always checked.
     #[must_use]
     pub fn is_all_powerful(&self) -> bool {
-        self.commands.is_all()
-            && self.has_all_keys()
-            && self.channels.iter().any(|channel| channel == "*")
+        self.sets().any(Permissions::is_all)
+    }
+
+    /// Its limits, if it has any.
+    #[must_use]
+    pub fn limits(&self) -> Option<UserLimits> {
+        self.limits
+    }
+
+    /// Whether the metadata group defines it.
+    #[must_use]
+    pub fn is_central(&self) -> bool {
+        self.created_epoch != 0
+    }
+
+    fn sets(&self) -> impl Iterator<Item = &Permissions> {
+        std::iter::once(&self.permissions).chain(&self.selectors)
     }
 
     /// Whether the user may run a command at all. Its keys are checked separately.
     #[must_use]
     pub fn may_run(&self, id: CommandId) -> bool {
-        self.commands.has(id)
+        self.sets().any(|set| set.commands.may_have(id))
     }
 
     /// Checks whether the user may run this request.
     ///
     /// # Errors
-    /// The first permission that is missing.
+    /// The permission that is missing in the set which comes closest.
     pub fn check(&self, id: CommandId, request: &Request<'_>) -> Result<(), Denied> {
-        let command = id.command();
-        // NO_AUTH commands, such as AUTH, are always allowed. Otherwise a user without them could
-        // never log in as another one.
-        if !command.flags.intersects(command::Flags::NO_AUTH) && !self.commands.has(id) {
-            return Err(Denied::Command(command.name));
-        }
-        // Such a command reads all data of a server.
-        let is_keyless = matches!(command.route, Route::FanOut(_)) || id.is_of_database();
-        if id.is_learned() && is_keyless && !self.has_all_keys() {
-            return Err(Denied::Key(b"*".to_vec()));
-        }
-        for (at, flags) in command::key_accesses(id, request) {
-            let key = request.arg(at as usize);
-            if !self.may_access(key, flags) {
-                return Err(Denied::Key(key.to_vec()));
+        let Err(mut closest) = self.permissions.check(id, request) else { return Ok(()) };
+        for selector in &self.selectors {
+            match selector.check(id, request) {
+                Ok(()) => return Ok(()),
+                Err(denied) if denied.rank() > closest.rank() => closest = denied,
+                Err(_) => {}
             }
         }
-        self.check_sort(id, request)?;
-        self.check_channels(id, request)
-    }
-
-    /// BY and GET of SORT read keys that depend on the sorted data. They therefore need permission
-    /// to read all keys.
-    fn check_sort(&self, id: CommandId, request: &Request<'_>) -> Result<(), Denied> {
-        if !matches!(id, ids::SORT | ids::SORT_RO) || self.reads_all_keys() {
-            return Ok(());
-        }
-        let reads = |(option, pattern): &(&str, &[u8])| *option == "GET" || pattern.contains(&b'*');
-        match command::sort_patterns(request).into_iter().find(reads) {
-            Some((option, _)) => Err(Denied::SortOption(option)),
-            None => Ok(()),
-        }
-    }
-
-    fn has_all_keys(&self) -> bool {
-        self.keys.iter().any(|key| key.read && key.write && key.glob == "*")
-    }
-
-    fn reads_all_keys(&self) -> bool {
-        self.keys.iter().any(|key| key.read && key.glob == "*")
-    }
-
-    fn may_access(&self, key: &[u8], flags: KeyFlags) -> bool {
-        let reads = flags.intersects(KeyFlags::ACCESS);
-        let writes = flags.intersects(KeyFlags::INSERT | KeyFlags::DELETE | KeyFlags::UPDATE);
-        let allows = |pattern: &KeyPattern| {
-            (!reads || pattern.read)
-                && (!writes || pattern.write)
-                && glob_matches_exactly(pattern.glob.as_bytes(), key)
-        };
-        self.keys.iter().any(allows)
-    }
-
-    fn check_channels(&self, id: CommandId, request: &Request<'_>) -> Result<(), Denied> {
-        let (count, literal) = match id {
-            ids::PUBLISH | ids::SPUBLISH => (2, false),
-            ids::SUBSCRIBE | ids::SSUBSCRIBE => (request.len(), false),
-            // A pattern must be literally one of the allowed ones, because it is not known which
-            // channels it will match.
-            ids::PSUBSCRIBE => (request.len(), true),
-            _ => return Ok(()),
-        };
-        let mut channels = (1..count).map(|i| request.arg(i));
-        let denied = channels.find(|channel| !self.may_use_channel(channel, literal));
-        denied.map_or(Ok(()), |channel| Err(Denied::Channel(channel.to_vec())))
+        Err(closest)
     }
 
     /// Whether the user may use a channel. With `literal`, it is a pattern to subscribe to.
     #[must_use]
     pub fn may_use_channel(&self, channel: &[u8], literal: bool) -> bool {
-        self.channels.iter().any(|pattern| match literal {
-            true => pattern == "*" || pattern.as_bytes() == channel,
-            false => glob_matches_exactly(pattern.as_bytes(), channel),
-        })
+        self.sets().any(|set| set.may_use_channel(channel, literal))
+    }
+
+    /// Whether the sessions of this user stay open if `next`, which has its name, replaces it.
+    fn continues_as(&self, next: &Self) -> bool {
+        let are_central = self.is_central() && next.is_central();
+        !are_central || self.created_epoch == next.created_epoch || self.name == DEFAULT
     }
 }
 
@@ -298,18 +204,24 @@ impl Users {
     /// can replace.
     #[must_use]
     pub fn in_places_of(&self, before: &Self) -> Self {
-        let mut users: Vec<User> = before.0.iter().map(|_| User::nobody()).collect();
+        let mut users = vec![User::default(); before.0.len()];
         let mut free: Vec<usize> =
             (1..users.len()).rev().filter(|place| before.0[*place].is_nobody()).collect();
+        let places: BTreeMap<&str, usize> = before.0.iter().map(User::name).zip(0..).collect();
         for user in &*self.0 {
-            let place =
-                before.0.iter().position(|old| old.name == user.name).or_else(|| free.pop());
+            let own = places.get(user.name()).filter(|place| before.0[**place].continues_as(user));
+            let place = own.copied().or_else(|| free.pop());
             match place {
                 Some(place) => users[place] = user.clone(),
                 None => users.push(user.clone()),
             }
         }
         Self(Arc::new(users))
+    }
+
+    /// Each index with its user, or with a placeholder.
+    pub fn places(&self) -> impl Iterator<Item = (u16, &User)> {
+        (0..u16::MAX).zip(self.0.iter())
     }
 
     /// All users, starting with the default one.
@@ -341,7 +253,7 @@ impl Users {
                      does not know: it has an effect only if a server knows it"
                 )
             };
-            user.commands.unknown().map(sentence).collect::<Vec<_>>()
+            user.permissions.commands.unknown().map(sentence).collect::<Vec<_>>()
         };
         self.0.iter().flat_map(of)
     }

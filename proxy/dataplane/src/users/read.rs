@@ -1,7 +1,8 @@
 //! Parses users in the configuration.
 
 use super::commands::CommandSet;
-use super::{DEFAULT, Hash, KeyPattern, User, Users};
+use super::permissions::KeyPattern;
+use super::{DEFAULT, Hash, Permissions, User, Users};
 use codis_service::config::{Setting, SettingError, Written};
 use std::sync::Arc;
 
@@ -81,9 +82,12 @@ fn read(fields: &[(String, Written)]) -> Result<User, String> {
             enabled: truth(fields, "enabled", true)?,
             no_password: truth(fields, "no_password", false)?,
             passwords: passwords?,
-            commands,
-            keys: keys?,
-            channels: texts(fields, "channels")?,
+            permissions: Permissions {
+                commands,
+                keys: keys?,
+                channels: texts(fields, "channels")?,
+            },
+            ..User::default()
         })
     };
     read().map_err(about)
@@ -114,7 +118,7 @@ fn texts(fields: &[(String, Written)], name: &str) -> Result<Vec<String>, String
 }
 
 /// Parses the SHA-256 hash of a password: 64 hex digits, with or without Redis's `#`.
-fn hash(text: &str) -> Result<Hash, String> {
+pub(super) fn hash(text: &str) -> Result<Hash, String> {
     let digits = text.strip_prefix('#').unwrap_or(text);
     let wrong = || {
         "passwords needs the SHA-256 of each, 64 hex digits: printf %s PASSWORD | sha256sum"

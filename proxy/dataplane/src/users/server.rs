@@ -1,7 +1,8 @@
 //! Creates a proxy's user on the servers too, so that scripts have the same permissions there.
 
 use super::patterns::without_prefix;
-use super::{KeyPattern, User};
+use super::permissions::KeyPattern;
+use super::{Permissions, User};
 use codis_conventions::reserved;
 use codis_service::hex::hex;
 use sha2::{Digest, Sha256};
@@ -74,26 +75,43 @@ impl KeyPattern {
     }
 }
 
+impl Permissions {
+    /// The rules for keys and channels.
+    fn patterns_at_servers(&self) -> impl Iterator<Item = Vec<u8>> {
+        let channels = self.channels.iter().map(|channel| format!("&{channel}").into_bytes());
+        self.keys.iter().flat_map(KeyPattern::at_servers).chain(channels)
+    }
+
+    /// These permissions as a selector. A server that refuses it only allows less.
+    fn selector_at_servers(&self) -> Rules {
+        let mut words = vec![b"resetchannels".to_vec()];
+        words.extend(self.patterns_at_servers());
+        let sort = self.reads_all_keys().then_some("%R~*");
+        words.extend(sort.into_iter().chain(self.commands.rules()).chain(NEVER).map(Vec::from));
+        Rules { words: vec![[b"(", &words.join(&b' ')[..], b")"].concat()], needed: false }
+    }
+}
+
 impl User {
     /// The user to create on servers. `product_auth` is the servers' own password.
     #[must_use]
     pub fn at_servers(&self, product_auth: &str) -> ServerUser {
-        let commands = self.commands.rules().map(|rule| {
+        let commands = self.permissions.commands.rules().map(|rule| {
             // Servers before Redis 7 cannot forbid a subcommand.
             Rules::one(rule, rule.starts_with('-') && rule.contains('|'))
         });
         let always = ALWAYS.iter().map(|rule| Rules::one(rule, false));
         let never = NEVER.iter().map(|rule| Rules::one(rule, false));
         let mut words: Vec<Vec<u8>> = vec!["resetchannels".into()];
-        words.extend(self.keys.iter().flat_map(KeyPattern::at_servers));
-        words.extend(self.channels.iter().map(|channel| format!("&{channel}").into_bytes()));
+        words.extend(self.permissions.patterns_at_servers());
         let mut rules = vec![Rules { words, needed: true }];
-        if self.reads_all_keys() {
+        if self.permissions.reads_all_keys() {
             // SORT requires this pattern to read other keys. Servers that do not know the pattern
             // do not require it.
             rules.push(Rules::one("%R~*", false));
         }
         rules.extend(commands.chain(always).chain(never));
+        rules.extend(self.selectors.iter().map(Permissions::selector_at_servers));
         let said: Vec<&[u8]> = rules.iter().flat_map(|one| &one.words).map(Vec::as_slice).collect();
         let kind = digest(&[&[product_auth.as_bytes()], &said[..]].concat());
         let name = format!("codis:{}:{}", self.name, &kind[..16]);

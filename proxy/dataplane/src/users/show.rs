@@ -1,6 +1,7 @@
 //! Shows users as ACL LIST and ACL GETUSER do.
 
-use super::{KeyPattern, User};
+use super::permissions::KeyPattern;
+use super::{Permissions, User};
 use codis_service::hex::hex;
 
 impl KeyPattern {
@@ -33,41 +34,39 @@ impl User {
         self.passwords.iter().map(|hash| hex(hash)).collect()
     }
 
-    /// Its command rules.
+    /// Its own permissions, and those of its selectors.
     #[must_use]
-    pub fn commands(&self) -> String {
-        self.commands.shown()
+    pub fn permissions(&self) -> (&Permissions, &[Permissions]) {
+        (&self.permissions, &self.selectors)
     }
 
-    /// Its key patterns.
+    /// Its line of ACL LIST, with these hashes of passwords.
     #[must_use]
-    pub fn keys(&self) -> String {
-        joined(self.keys.iter().map(KeyPattern::shown))
-    }
-
-    /// Its channel patterns.
-    #[must_use]
-    pub fn channels(&self) -> String {
-        joined(self.channels.iter().map(|channel| format!("&{channel}")))
-    }
-
-    /// Its line of ACL LIST.
-    #[must_use]
-    pub fn line(&self) -> String {
-        let passwords = joined(self.passwords().iter().map(|hash| format!("#{hash}")));
-        let all_channels = self.channels.iter().any(|channel| channel == "*");
-        let channels = match all_channels {
-            true => self.channels(),
-            false => format!("resetchannels {}", self.channels()),
-        };
-        let parts = [
-            self.flags().join(" "),
-            passwords,
-            self.keys(),
-            channels.trim_end().into(),
-            self.commands(),
-        ];
-        let parts = parts.into_iter().filter(|part| !part.is_empty());
+    pub fn line(&self, passwords: &[String]) -> String {
+        let flags = self.flags().into_iter().map(str::to_owned);
+        let passwords = passwords.iter().map(|hash| format!("#{hash}"));
+        let selectors = self.selectors.iter().map(|it| format!("({})", it.line()));
+        let parts = flags.chain(passwords).chain([self.permissions.line()]).chain(selectors);
         format!("user {} {}", self.name, joined(parts))
+    }
+}
+
+impl Permissions {
+    /// The names and values of their fields in ACL GETUSER.
+    #[must_use]
+    pub fn fields(&self) -> [(&'static str, String); 3] {
+        [
+            ("commands", self.commands.shown()),
+            ("keys", joined(self.keys.iter().map(KeyPattern::shown))),
+            ("channels", joined(self.channels.iter().map(|channel| format!("&{channel}")))),
+        ]
+    }
+
+    fn line(&self) -> String {
+        let [commands, keys, channels] = self.fields().map(|(_, rules)| rules);
+        let has_all_channels = self.channels.iter().any(|channel| channel == "*");
+        let reset = if has_all_channels { "" } else { "resetchannels" };
+        let parts = [keys, reset.to_owned(), channels, commands];
+        joined(parts.into_iter().filter(|part| !part.is_empty()))
     }
 }

@@ -1,5 +1,6 @@
+use super::commands::CommandSet;
 use super::*;
-use crate::command::{ids, resolve};
+use crate::command::{self, ids, resolve};
 use crate::resp::Span;
 use codis_service::config::{Setting, Written};
 
@@ -140,7 +141,7 @@ fn any_one_of_a_users_passwords_is_accepted() {
 #[test]
 fn users_are_shown_as_redis_shows_them() {
     let users = users(APP).expect("valid");
-    let lines: Vec<String> = users.iter().map(User::line).collect();
+    let lines: Vec<String> = users.iter().map(|user| user.line(&user.passwords())).collect();
     assert_eq!(
         lines,
         [
@@ -199,4 +200,14 @@ fn users_keep_their_places_when_they_are_read_again() {
     // New users take the place of a removed one.
     let third = named(&["d", "c"]).in_places_of(&second);
     assert_eq!(places(&third, &["d", "b", "c"]), [Some(1), None, Some(3)]);
+}
+
+#[test]
+fn only_a_rule_with_its_own_name_allows_a_command_that_manages_users() {
+    let may = |rules: &str| CommandSet::of(rules).expect("valid rules").has(ids::ACL_SETUSER);
+    for rules in ["+@all", "+acl", "+@admin +@dangerous", "+acl|deluser", "+acl|setuser -@admin"] {
+        assert!(!may(rules), "{rules}");
+    }
+    assert!(may("+@all +acl|setuser") && may("-@all +acl|setuser +@admin"));
+    assert!(!User::all_powerful(DEFAULT).may_run(ids::ACL_SETUSER));
 }

@@ -1,8 +1,8 @@
 //! `/metrics`: all counters for Prometheus.
 //!
-//! The number of series is bounded by the shards, the commands that the proxy knows, the servers of
-//! the topology, the reasons in the code, and five clients per overloaded server. No label contains
-//! anything that a client sends.
+//! The number of series is bounded by the shards, the commands that the proxy knows, the users,
+//! the servers of the topology, the reasons in the code, and five clients per overloaded server. No
+//! label contains anything that a client sends.
 //!
 //! Most metrics are rows of [`codis_dataplane::stats`]. Those here are not plain sums over
 //! connections.
@@ -15,7 +15,7 @@ use axum::extract;
 use axum::response::{IntoResponse, Response};
 use codis_dataplane::stats::{
     BackendMetrics, CommandStats, HISTOGRAM_BUCKETS, Histogram, Kind, Metric, PubsubStats,
-    ShardMetrics, ShardStats,
+    ShardMetrics, ShardStats, UserMetrics,
 };
 use codis_dataplane::topology::SlotState;
 use codis_member::load;
@@ -58,6 +58,7 @@ fn page(state: &State, snapshot: &Snapshot) -> String {
     link(&mut page, snapshot);
     shards(&mut page, snapshot);
     commands(&mut page, snapshot);
+    users(&mut page, snapshot);
     servers(&mut page, snapshot);
     page.finish()
 }
@@ -175,6 +176,14 @@ fn commands(page: &mut Page, snapshot: &Snapshot) {
     for (command, stats) in commands {
         histogram(page, name, ("command", command), &stats.latency);
     }
+}
+
+fn users(page: &mut Page, snapshot: &Snapshot) {
+    let users = &snapshot.totals.users;
+    let labels: Vec<_> = users.keys().map(|name| [("user", name.as_str())]).collect();
+    families(page, UserMetrics::METRICS, || {
+        labels.iter().map(<[_; 1]>::as_slice).zip(users.values())
+    });
 }
 
 /// The overloaded servers. Their clients are IP addresses, without the names that they have sent.

@@ -26,7 +26,8 @@ pub(super) async fn install(
         let is_connected = status.borrow_and_update().connected;
         let newest = received.borrow_and_update().clone();
         if let Some(Received { topology, .. }) = newest
-            && topology.epoch > state.topology().epoch
+            // A new product is at epoch 0, as a proxy without a topology is.
+            && (topology.epoch > state.topology().epoch || !state.topology().users.are_known())
         {
             info!("applying the topology of epoch {}", topology.epoch);
             state.install_topology(topology);

@@ -10,6 +10,7 @@
 //! session  ──> orders   carries out operators' orders
 //! session  <─> scripts  those of all proxies reach every shard
 //! session  ──> peers    the list of proxies, for clients
+//! session  <─> limits   the users' limits, divided among the shards
 //! shards   ──> Settled                                     ──┘
 //! ```
 //!
@@ -29,6 +30,7 @@ mod addresses;
 mod failure;
 mod follower;
 mod install;
+mod limits;
 mod open;
 mod orders;
 mod register;
@@ -42,6 +44,7 @@ mod stats;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 pub(super) use scripts::share_scripts;
 pub(crate) use setter::Setter;
@@ -138,6 +141,9 @@ struct Shared {
     received: watch::Sender<Option<Received>>,
     /// The counters to send next.
     stats: watch::Sender<Option<wire::Stats>>,
+    /// What the proxy needs of the users' limits, and what a leader has given it last.
+    demand: watch::Sender<wire::Demand>,
+    shares: watch::Sender<wire::Shares>,
     acks: Acks,
     scripts: scripts::Sharing,
     peers: watch::Sender<Listed>,
@@ -237,6 +243,8 @@ impl Link {
             status: watch::Sender::new(Status { acked_epoch: epoch, ..Status::default() }),
             received: watch::Sender::new(None),
             stats: watch::Sender::new(None),
+            demand: watch::Sender::default(),
+            shares: watch::Sender::default(),
             acks: Acks::new(facts.shards, epoch),
             scripts: scripts::Sharing::default(),
             peers: watch::Sender::new(Listed { list, is_current: false, is_persisted: true }),
@@ -286,6 +294,7 @@ impl Link {
         let received = self.shared.received.subscribe();
         tokio::spawn(install::install(Arc::clone(state), received, self.status()));
         tokio::spawn(scripts::install(Arc::clone(state), Arc::clone(&self.shared)));
+        tokio::spawn(limits::divide(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(stats::report(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(peers::follow(Arc::clone(state), self.shared.peers.subscribe()));
         tokio::spawn(admin_ports::check(Arc::clone(state), self.shared.peers.subscribe()));
@@ -313,7 +322,7 @@ impl Link {
         self.shared.status.subscribe()
     }
 
-    /// Returns a handle that passes settings for all servers to the group.
+    /// Returns a handle that passes the changes of clients to the group.
     pub(super) fn setter(&self) -> Setter {
         self.setter.clone()
     }

@@ -19,6 +19,9 @@ use wire::link_client::LinkClient;
 use wire::member_message::Body as MemberBody;
 use wire::proxy_message::Body as ProxyBody;
 
+/// A connection to a member.
+pub(super) type Client = LinkClient<InterceptedService<Channel, Token>>;
+
 /// How long a member may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -20,18 +20,22 @@ pub(super) async fn obey(
     while let Some(order) = orders.recv().await {
         let (state, done) = (Arc::clone(&state), done.clone());
         tokio::spawn(async move {
-            let empty = wire::Done { number: order.number, ..Default::default() };
+            let outcome = carry_out(&state, order.what).await;
+            let outcome =
+                outcome.unwrap_or_else(|error| wire::Done { error, ..Default::default() });
             // The link may have ended in the meantime.
-            let _ = done.send(Body::Done(match carry_out(&state, order.what).await {
-                Ok(notes) => empty.with_notes(notes),
-                Err(error) => wire::Done { error, ..empty },
-            }));
+            let _ = done.send(Body::Done(wire::Done { number: order.number, ..outcome }));
         });
     }
 }
 
-async fn carry_out(state: &State, what: Option<What>) -> Result<Vec<Problem>, String> {
-    match what {
+async fn carry_out(state: &State, what: Option<What>) -> Result<wire::Done, String> {
+    let notes: Result<Vec<Problem>, String> = match what {
+        Some(What::ReadAclLog(read)) => {
+            let acl_log =
+                state.shards.acl_log(read).await.map_err(|missing| missing.to_string())?;
+            return Ok(wire::Done { acl_log, ..Default::default() });
+        }
         Some(What::Reload(_)) => {
             info!("reloading the settings for an operator");
             reload::reload(state, reload::Cause::Operator).map_err(|error| {
@@ -58,5 +62,6 @@ async fn carry_out(state: &State, what: Option<What>) -> Result<Vec<Problem>, St
             is_good.then(Vec::new).ok_or_else(|| "it could not hold writes any longer".into())
         }
         None => Err("this release of the proxy does not support this: upgrade it by hand".into()),
-    }
+    };
+    Ok(wire::Done::default().with_notes(notes?))
 }

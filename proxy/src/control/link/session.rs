@@ -172,12 +172,21 @@ impl<'a> Session<'a> {
         let registered = self.shared.registered.borrow().clone();
         // Older counters were meant for an earlier stream.
         stats.mark_unchanged();
+        let mut demand = self.shared.demand.subscribe();
+        if !demand.borrow().users.is_empty() {
+            demand.mark_changed();
+        }
         let mut scripts_due = false;
         loop {
             let ack = *acks.borrow_and_update();
             let ack_due = ack > self.acked;
             let stats_due = stats.has_changed().unwrap_or(false);
-            let any_due = ack_due || stats_due || scripts_due || !self.outcomes.waiting.is_empty();
+            let demand_due = demand.has_changed().unwrap_or(false);
+            let any_due = ack_due
+                || stats_due
+                || demand_due
+                || scripts_due
+                || !self.outcomes.waiting.is_empty();
             // Members share scripts from cluster version 4 on, as they send rules.
             let shares_scripts = self.newest.rules.is_some();
             let event = tokio::select! {
@@ -194,6 +203,10 @@ impl<'a> Session<'a> {
                 body = next(&mut self.inbound) => Event::Message(body?),
                 () = self.scripts.due(), if shares_scripts && !scripts_due => Event::Scripts,
                 _ = acks.changed(), if !ack_due => Event::Due,
+                _ = demand.changed(), if !demand_due => {
+                    demand.mark_changed();
+                    Event::Due
+                }
                 _ = stats.changed(), if !stats_due => {
                     stats.mark_changed();
                     Event::Due
@@ -212,6 +225,9 @@ impl<'a> Session<'a> {
                     done.into_iter().for_each(|done| self.say(done));
                 }
                 Event::Scripts => scripts_due = true,
+                Event::Room if demand_due && !stats_due => {
+                    self.say(ProxyBody::Demand(demand.borrow_and_update().clone()));
+                }
                 Event::Room if !stats_due => {
                     scripts_due = false;
                     let message = self.scripts.next();
@@ -288,6 +304,10 @@ impl<'a> Session<'a> {
             }
             MemberBody::Peers(list) => {
                 self.shared.peers.send_replace(Listed::from_leader(list.clone()));
+                Ok(())
+            }
+            MemberBody::Shares(shares) => {
+                self.shared.shares.send_replace(shares.clone());
                 Ok(())
             }
             MemberBody::Verdict(verdict) => {

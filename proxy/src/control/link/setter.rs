@@ -1,13 +1,14 @@
-//! Passes a client's CONFIG SET of servers' settings to the leader, which stores and applies them.
+//! Passes a client's CONFIG SET of servers' settings, and its ACL commands, to the leader.
 
 use super::Status;
-use super::open::Dialer;
-use codis_proto::link::v1::ConfigSetRequest;
+use super::open::{Client, Dialer};
+use codis_proto::link::v1::{AclChangeRequest, AclLogEntry, ConfigSetRequest, ReadAclLog};
+use codis_proto::meta::v1::UsersChange;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::Code;
+use tonic::{Code, Response};
 
 /// How long a leader is looked for. An election takes less.
 const LEADER_WAIT: Duration = Duration::from_secs(4);
@@ -35,37 +36,84 @@ impl Setter {
         values: BTreeMap<String, String>,
         operator: String,
     ) -> Result<(), String> {
-        let request = ConfigSetRequest { values, operator };
+        let request = &ConfigSetRequest { values, operator };
+        let call = |mut client: Client| async move { client.config_set(request.clone()).await };
+        self.call(("settings of servers", "the value"), call).await.map(drop)
+    }
+
+    /// Returns when all proxies have the change, with the number of users that it has removed.
+    ///
+    /// # Errors
+    /// Redis's error for a rule, or a sentence that says what to do.
+    pub(in crate::control) async fn change_users(
+        &self,
+        change: UsersChange,
+        operator: String,
+    ) -> Result<u32, String> {
+        let request = &AclChangeRequest { change: Some(change), operator, id: fastrand::u64(1..) };
+        let call = |mut client: Client| async move { client.acl_change(request.clone()).await };
+        Ok(self.call(("users", "the change"), call).await?.removed)
+    }
+
+    /// The entries of ACL LOG of all connected proxies; `None` without a leader that can ask them.
+    ///
+    /// # Errors
+    /// A sentence that names a proxy which does not answer.
+    pub(in crate::control) async fn acl_log(
+        &self,
+        read: ReadAclLog,
+    ) -> Result<Option<Vec<AclLogEntry>>, String> {
+        let Status { connected: true, leader, .. } = self.status.borrow().clone() else {
+            return Ok(None);
+        };
+        let Ok(mut client) = self.dialer.client(&leader).await else { return Ok(None) };
+        match timeout(CALL_MAX, client.acl_log(read)).await {
+            Ok(Ok(reply)) => Ok(Some(reply.into_inner().entries)),
+            Ok(Err(failure)) if is_final(&failure) => Err(failure.message().to_owned()),
+            _ => Ok(None),
+        }
+    }
+
+    /// Makes a call to the leader that stores `it`, which is one of `what`.
+    async fn call<T, F: Future<Output = Result<Response<T>, tonic::Status>>>(
+        &self,
+        (what, it): (&str, &str),
+        call: impl Fn(Client) -> F,
+    ) -> Result<T, String> {
         let (mut status, until) = (self.status.clone(), Instant::now() + LEADER_WAIT);
-        let mut outcome = "nothing was changed";
+        let mut outcome = "nothing was changed".to_owned();
         while Instant::now() < until {
             let connected = timeout_at(until, status.wait_for(|status| status.connected)).await;
             let leader = connected.ok().and_then(Result::ok).map(|status| status.leader.clone());
             let Some(leader) = leader else { break };
-            if let Ok(mut client) = self.dialer.client(&leader).await {
-                outcome = "the value may have been stored";
-                let Ok(answer) = timeout(CALL_MAX, client.config_set(request.clone())).await else {
-                    break;
-                };
-                let Err(failure) = answer else { return Ok(()) };
-                match failure.code() {
-                    Code::Unimplemented => {
-                        return Err("the metadata group cannot store settings of servers yet: \
-                                    finish the upgrade of all members and proxies first"
-                            .to_owned());
+            if let Ok(client) = self.dialer.client(&leader).await {
+                outcome = format!("{it} may have been stored");
+                match timeout(CALL_MAX, call(client)).await {
+                    Err(_) => break,
+                    Ok(Ok(reply)) => return Ok(reply.into_inner()),
+                    Ok(Err(failure)) if failure.code() == Code::Unimplemented => {
+                        return Err(format!(
+                            "the metadata group cannot store {what} yet: finish the upgrade of all \
+                             members and proxies first"
+                        ));
                     }
-                    Code::Unavailable
-                    | Code::Unknown
-                    | Code::Cancelled
-                    | Code::DeadlineExceeded => {}
-                    _ => return Err(failure.message().to_owned()),
+                    Ok(Err(failure)) if is_final(&failure) => {
+                        return Err(failure.message().to_owned());
+                    }
+                    Ok(Err(_)) => {}
                 }
             }
             sleep(PAUSE).await;
         }
         Err(format!(
-            "the metadata group, which stores settings of servers, does not answer; {outcome}: try \
-             again when it is back"
+            "the metadata group, which stores {what}, does not answer; {outcome}: try again when it \
+             is back"
         ))
     }
+}
+
+/// Whether the leader has taken a call, and has refused it.
+fn is_final(failure: &tonic::Status) -> bool {
+    use Code::{Cancelled, DeadlineExceeded, Unavailable, Unimplemented, Unknown};
+    !matches!(failure.code(), Unavailable | Unknown | Cancelled | DeadlineExceeded | Unimplemented)
 }

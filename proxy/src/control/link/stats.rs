@@ -1,6 +1,7 @@
 //! The counters that are sent to the group every second.
 
 use super::Shared;
+use super::usage::{self, UsageMeter};
 use crate::compat::api::Stats;
 use crate::control::http;
 use crate::control::state::State;
@@ -41,8 +42,9 @@ const UNRESOLVED_MAX: usize = 64;
 /// them.
 pub(super) async fn report(state: Arc<State>, shared: Arc<Shared>) {
     let mut status = shared.status.subscribe();
+    let mut meter = UsageMeter::default();
     while status.wait_for(|status| status.connected).await.is_ok() {
-        let stats = count(&state).await;
+        let stats = count(&state, &mut meter).await;
         let is_silent = stats.silences.iter().any(|silence| silence.ms > 0);
         if !stats.reaches_no_master {
             shared.status.send_if_modified(|status| std::mem::take(&mut status.failing));
@@ -60,10 +62,11 @@ pub(super) async fn report(state: Arc<State>, shared: Arc<Shared>) {
     }
 }
 
-async fn count(state: &State) -> wire::Stats {
+async fn count(state: &State, meter: &mut UsageMeter) -> wire::Stats {
     let snapshot = state.sample().await;
     let is_healthy = http::is_healthy_in(state, &snapshot).await;
     let stats = Stats::of(state, &snapshot, true);
+    let users = snapshot.missing.is_empty().then_some(&snapshot.totals.users);
     wire::Stats {
         ops_total: stats.ops.total,
         ops_fails: stats.ops.fails,
@@ -103,6 +106,8 @@ async fn count(state: &State) -> wire::Stats {
         unresolved_names: state.names.failures().into_iter().take(UNRESOLVED_MAX).collect(),
         unreached_admin_addrs: state.unreached_admin_addrs(),
         kept_authentication: state.source.kept(),
+        users: meter.read(users, tokio::time::Instant::now()),
+        configured_users: usage::configured(&snapshot.config),
         slot_loads: slot_loads(&snapshot.shards),
         commands: snapshot.totals.commands.iter().map(command).collect(),
     }

@@ -53,6 +53,20 @@ impl wire::link_server::Link for Service {
         answer.map(|out| Response::new(ReceiverStream::new(out)))
     }
 
+    async fn acl_change(
+        &self,
+        _: Request<wire::AclChangeRequest>,
+    ) -> Result<Response<wire::AclChangeReply>, tonic::Status> {
+        Err(tonic::Status::unimplemented("as in release 0.4"))
+    }
+
+    async fn acl_log(
+        &self,
+        _: Request<wire::ReadAclLog>,
+    ) -> Result<Response<wire::AclLogReply>, tonic::Status> {
+        Err(tonic::Status::unimplemented("as in release 0.4"))
+    }
+
     async fn config_set(
         &self,
         _: Request<wire::ConfigSetRequest>,

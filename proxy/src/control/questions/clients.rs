@@ -79,7 +79,7 @@ pub(super) async fn kill(
             _ => Ok(reply::ok()),
         };
     }
-    let (mut filter, skip_me) = parse_filter(options, &state.config().users)?;
+    let (mut filter, skip_me) = parse_filter(options, &state.users())?;
     filter.not = skip_me.then_some(client);
     Ok(reply::integer(state.shards.kill(&filter).await?))
 }

@@ -3,6 +3,7 @@
 //! [`answer`] is the table of contents. Each command has a file; [`reply`] writes replies. Nothing
 //! here sends a reply: the loop of the control thread does.
 
+mod acl;
 mod clients;
 mod config;
 mod info;
@@ -78,6 +79,9 @@ pub(super) async fn answer(
         Question::SlowlogGet => slowlog::get(state, options).await,
         Question::SlowlogLen => slowlog::len(state).await,
         Question::SlowlogReset => Ok(slowlog::reset(state)),
+        Question::AclSetUser => acl::set_user(state, options).await,
+        Question::AclDelUser => acl::del_user(state, options).await,
+        Question::AclLog => acl::log(state, options, protocol).await,
         // MONITOR is handled before this function is called.
         Question::Monitor => Err(Refusal::err("MONITOR is not handled here")),
     };

@@ -34,7 +34,7 @@ pub(super) async fn backup(
     let backup = serving
         .node
         .read(move |state| {
-            let (data, snapshot) = (state.data(), state.snapshot().into());
+            let (data, snapshot) = (state.data(), state.snapshot_without_passwords().into());
             let (product, cluster, epoch) = (data.product.clone(), data.cluster, data.epoch);
             Backup { product, cluster, epoch, taken_unix_ms, snapshot }
         })
@@ -67,7 +67,11 @@ pub(super) async fn restore(
     let outcome = change::make(serving, &call, change, deadline).await?;
     let minutes = unix_ms().saturating_sub(taken_unix_ms) / 60_000;
     let notes = [problem!(BackupAge { minutes }), problem!(BackupLostProxies {})];
-    let doubts = serving.node.read_stale(|state| problems::doubts(state.data())).await?;
+    let doubts = serving.node.read_stale(|state| {
+        let of_users = super::users::problems(state.data(), &api::Proxies::default());
+        Vec::from_iter(problems::doubts(state.data()).into_iter().chain(of_users))
+    });
+    let doubts = doubts.await?;
     Ok(change::changed(&outcome).with_notes(notes).with_notes(doubts))
 }
 

@@ -13,7 +13,9 @@ use crate::server::serving::Serving;
 
 /// The topology for watchers. It keeps `moves`, which proxies no longer get.
 pub(super) fn topology(state: &State) -> pb::Topology {
-    pb::Topology { moves: Some(move_rules_of(state.data())), ..state.topology().clone() }
+    let moves = Some(move_rules_of(state.data()));
+    // Users have the hashes of their passwords.
+    pb::Topology { moves, users: Default::default(), ..state.topology().clone() }
 }
 
 pub(super) async fn change<R: OneChange>(

@@ -40,6 +40,7 @@ mod shape;
 mod slots;
 pub(crate) mod status;
 pub(crate) mod sync;
+pub(crate) mod users;
 mod view;
 pub(crate) mod waiting;
 mod watch;
@@ -182,6 +183,8 @@ calls! {
         on_leader(data_backups::check_schedule);
     get_backups(api::GetBackupsRequest) -> api::BackupStatus = on_leader(data_backups::get);
     list_backups(api::ListBackupsRequest) -> api::BackupList = on_leader(backup_list::list);
+    list_users(api::ListUsersRequest) -> api::Users = on_leader(users::list);
+    change_users(api::ChangeUsersRequest) -> api::Changed = on_leader(users::change);
     get_settings(api::GetSettingsRequest) -> api::Settings = here(settings::list);
     set_settings(api::SetSettingsRequest) -> api::Changed = here(settings::set);
     check_settings(api::SetSettingsRequest) -> api::Changed = here(settings::check);

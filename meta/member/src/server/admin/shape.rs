@@ -161,6 +161,7 @@ async fn plan_once(
     if !obstacles.is_empty() {
         return Ok(api::ShapePlan { epoch: data.epoch, obstacles, ..Default::default() });
     }
+    let is_apply = request.mode() == Mode::Apply;
     let declared = request.declaration.unwrap_or_default();
     let mut surroundings = Surroundings::of(serving).await?;
     surroundings.machines = surroundings.machines.with(&looks);
@@ -183,6 +184,10 @@ async fn plan_once(
         plan.obstacles.extend(refused_setting(serving, &goal).await);
         check_memory(serving, (&data, &after), &goal, &mut plan).await;
         plan.change.take_if(|_| !plan.obstacles.is_empty());
+    }
+    if let Some(users) = declared.users.filter(|_| is_apply) {
+        super::users::declared::plan(serving, &data, users, &mut plan).await?;
+        plan.users_change.take_if(|_| request.brief || !plan.obstacles.is_empty());
     }
     Ok(plan)
 }

@@ -59,6 +59,7 @@ async fn of(
             let of_losses = problems::losses(&losses, data);
             let proxies = view::proxies(data, seen);
             let unreached = problems::unreached_admin_ports(&proxies);
+            let of_users = super::users::problems(data, &proxies);
             let risks = api::Risks {
                 open: codis_reconcile::risks::open(data, &polled, unreached),
                 acknowledged: data.acknowledged_risks.clone(),
@@ -87,7 +88,8 @@ async fn of(
             let rest =
                 pb::State { members_seen: data.members_seen.clone(), ..pb::State::default() };
             let strays = super::refusals::problems(data, cross_slots, unix_ms());
-            let mut found = [problems::of_state(state), of_losses, strays, shape.problems].concat();
+            let mut found =
+                [problems::of_state(state), of_losses, strays, of_users, shape.problems].concat();
             found.extend(super::shape::unfinished(data, shape.waits));
             found.extend(super::sentinels::too_few(data, &sentinels));
             found.extend(risks.open);

@@ -21,8 +21,26 @@ pub(crate) async fn for_proxies(
     epoch: u64,
     until: Instant,
 ) -> Result<Vec<String>, Gone> {
+    wait(node, epoch, until, &[Presence::Online]).await
+}
+
+/// The same for all proxies that may serve clients, also those that are not connected.
+pub(super) async fn for_running(
+    node: &Node,
+    epoch: u64,
+    until: Instant,
+) -> Result<Vec<String>, Gone> {
+    wait(node, epoch, until, &[Presence::Online, Presence::Lost]).await
+}
+
+async fn wait(
+    node: &Node,
+    epoch: u64,
+    until: Instant,
+    which: &'static [Presence],
+) -> Result<Vec<String>, Gone> {
     let mut events = node.events();
-    let mut behind = behind(node, epoch).await?;
+    let mut behind = behind(node, epoch, which).await?;
     while !behind.is_empty() {
         let Ok(event) = timeout_at(until, events.recv()).await else { break };
         let look_again = match event {
@@ -48,15 +66,19 @@ pub(crate) async fn for_proxies(
             Err(RecvError::Closed) => return Err(Gone),
         };
         if look_again {
-            behind = self::behind(node, epoch).await?;
+            behind = self::behind(node, epoch, which).await?;
         }
     }
     Ok(behind.into_iter().collect())
 }
 
-async fn behind(node: &Node, epoch: u64) -> Result<BTreeSet<String>, Gone> {
+async fn behind(
+    node: &Node,
+    epoch: u64,
+    which: &'static [Presence],
+) -> Result<BTreeSet<String>, Gone> {
     let waits =
-        move |proxy: &&pb::Proxy| proxy.presence() == Presence::Online && proxy.acked_epoch < epoch;
+        move |proxy: &&pb::Proxy| which.contains(&proxy.presence()) && proxy.acked_epoch < epoch;
     node.read_stale(move |state| {
         let proxies = state.data().proxies.values();
         proxies.filter(waits).map(|proxy| proxy.token.clone()).collect()

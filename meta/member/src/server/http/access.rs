@@ -27,7 +27,7 @@ const SESSION_HOURS: u64 = 12;
 
 /// The calls of `admin.proto` that a read-only login may make. They change nothing, and cost
 /// little.
-const READS: [&str; 18] = [
+const READS: [&str; 19] = [
     "FindProxies",
     "GetBackups",
     "GetHistory",
@@ -43,6 +43,7 @@ const READS: [&str; 18] = [
     "ListProxies",
     "ListSentinels",
     "ListSlots",
+    "ListUsers",
     "LocateKey",
     "SuggestPlacement",
     "Watch",

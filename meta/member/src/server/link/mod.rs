@@ -6,11 +6,12 @@
 //! Acknowledgements are written to the log together, in one proposal at a time (`acks`). `registry`
 //! knows which streams are open. `presence` keeps the replicated state consistent with them, also
 //! after a change of leader. `scripts` passes the scripts of each proxy on to the others.
-//! `peers` tells proxies of each other.
+//! `peers` tells proxies of each other, and `limits` divides the users' limits among them.
 
 mod acks;
 mod failures;
 mod feed;
+mod limits;
 mod peers;
 mod presence;
 mod registry;
@@ -23,14 +24,16 @@ use std::time::Duration;
 
 use codis_problems::{Problem, problem};
 use codis_proto::link::v1::{
-    CrossSlot, Former, MemberMessage, ProxyMessage, Stats, member_message, order, proxy_message,
+    AclLogEntry, CrossSlot, Done, Former, MemberMessage, ProxyMessage, ReadAclLog, Stats,
+    member_message, order, proxy_message,
 };
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V1;
+use codis_state::version::{V1, V5};
+use futures_util::future::join_all;
 use pb::command::Change;
 use pb::outcome::Result as Answer;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -60,6 +63,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const GONE_PERIOD: Duration = Duration::from_millis(500);
 const GONE_AFTER: Duration = Duration::from_secs(5);
 
+/// How long a proxy may take to send its ACL LOG.
+const ACL_LOG_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The most messages that are queued for a proxy's connection.
 const OUT_MESSAGES_MAX: usize = 4;
 
@@ -81,6 +87,9 @@ pub(super) struct Links {
     acks: Acks,
     scripts: Arc<scripts::Hub>,
     roster: Arc<Roster>,
+    limits: Arc<limits::Divider>,
+    /// One client at a time reads ACL LOG, so that proxies have room for the orders of backups.
+    acl_log: Mutex<()>,
     stand: watch::Sender<Stand>,
 }
 
@@ -99,6 +108,8 @@ impl Links {
             acks: Acks::default(),
             scripts: Arc::default(),
             roster: Arc::default(),
+            limits: Arc::default(),
+            acl_log: Mutex::default(),
             stand: watch::Sender::new(Stand::Follows),
         });
         links.feed.install(&node.topology().borrow());
@@ -107,6 +118,7 @@ impl Links {
         tasks.spawn(Arc::clone(&links).propose_acks());
         tasks.spawn(Arc::clone(&links).keep_presence());
         tasks.spawn(Arc::clone(&links).list_peers());
+        tasks.spawn(Arc::clone(&links).divide_limits());
         links
     }
 
@@ -158,6 +170,28 @@ impl Links {
         what: order::What,
         patience: Duration,
     ) -> Result<Vec<Problem>, Status> {
+        let done = self.outcome(token, what, patience).await?;
+        // Release 0.2 sends only texts.
+        let remarks = done.notes.iter().map(|remark| problem!(ProxyRemark { remark }));
+        Ok(if done.problems.is_empty() { remarks.collect() } else { done.problems })
+    }
+
+    /// The entries of ACL LOG of all connected proxies that have one.
+    pub(super) async fn acl_log(&self, read: ReadAclLog) -> Result<Vec<AclLogEntry>, Status> {
+        let (_one, protocols) = (self.acl_log.lock().await, self.protocols());
+        let tokens = protocols.iter().filter(|(_, protocol)| **protocol >= V5).map(|it| it.0);
+        let ask = |token| self.outcome(token, order::What::ReadAclLog(read), ACL_LOG_TIMEOUT);
+        let all: Result<Vec<Done>, Status> =
+            join_all(tokens.map(String::as_str).map(ask)).await.into_iter().collect();
+        Ok(all?.into_iter().flat_map(|done| done.acl_log).collect())
+    }
+
+    async fn outcome(
+        &self,
+        token: &str,
+        what: order::What,
+        patience: Duration,
+    ) -> Result<Done, Status> {
         let away = || {
             let message = format!("proxy {token} is not connected: see codis-admin proxy list");
             Status::failed_precondition(message)
@@ -186,11 +220,7 @@ impl Links {
             }
         };
         match outcome.error.as_str() {
-            // Release 0.2 sends only texts.
-            "" if outcome.problems.is_empty() => {
-                Ok(outcome.notes.iter().map(|remark| problem!(ProxyRemark { remark })).collect())
-            }
-            "" => Ok(outcome.problems),
+            "" => Ok(outcome),
             error => Err(Status::failed_precondition(format!("proxy {token}: {error}"))),
         }
     }

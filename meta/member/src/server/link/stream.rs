@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::link::v1::proxy_message::Body;
-use codis_proto::link::v1::{Done, MemberMessage, ProxyMessage, Verdict, member_message};
+use codis_proto::link::v1::{Demand, Done, MemberMessage, ProxyMessage, Verdict, member_message};
 use codis_proto::meta::v1::command::Change;
 use codis_proto::meta::v1::{Flush, ProxyRegister};
 use codis_state::limits::PROTOCOL_OF_ORDERS;
@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tonic::{Status, Streaming};
 
+use super::limits::Claim;
 use super::peers::Attendance;
 use super::registry::{Order, RegistryEntry};
 use super::scripts::Exchange;
@@ -44,6 +45,8 @@ pub(super) struct Stream {
     /// Whether the proxy understands orders.
     takes_orders: bool,
     scripts: Exchange,
+    /// Its part in the users' limits.
+    claim: Claim,
     /// Its part in the list of peers, until the stream ends.
     attendance: Option<Attendance>,
     /// Whether the proxy understands that list.
@@ -76,6 +79,7 @@ impl Stream {
         let place = links.registry.enter(&token, process, register.protocol);
         Self {
             scripts: Exchange::new(&links.scripts),
+            claim: Claim::new(&links.limits, place.serial),
             links,
             token,
             process,
@@ -96,6 +100,7 @@ impl Stream {
     pub(super) async fn run(mut self, known: Arc<Membership>) {
         let end = self.serve(&known).await;
         self.attendance = None;
+        self.claim.report(Demand::default());
         let led = matches!(*self.stand.borrow(), Stand::Leads(_));
         let own = self.links.registry.leave(&self.token, self.place.serial);
         let goodbye = match end {
@@ -118,10 +123,12 @@ impl Stream {
         let mut feed = self.links.feed.epoch();
         let mut peers = self.links.roster.list();
         peers.mark_changed();
+        let mut shares = self.claim.shares();
         let out = self.out.clone();
         loop {
             let behind = *feed.borrow_and_update() != self.at;
             let peers_due = self.takes_peers && peers.has_changed().unwrap_or(false);
+            let shares_due = shares.has_changed().unwrap_or(false);
             tokio::select! {
                 room = out.reserve(), if peers_due && !behind => match room {
                     Ok(room) => if let Some(peers) = peers.borrow_and_update().clone() {
@@ -131,6 +138,14 @@ impl Stream {
                     Err(_) => return End::Gone,
                 },
                 Ok(()) = peers.changed(), if self.takes_peers && !peers_due => peers.mark_changed(),
+                room = out.reserve(), if shares_due && !behind => match room {
+                    Ok(room) => {
+                        let body = member_message::Body::Shares(shares.borrow_and_update().clone());
+                        room.send(Ok(MemberMessage { body: Some(body) }));
+                    }
+                    Err(_) => return End::Gone,
+                },
+                Ok(()) = shares.changed(), if !shares_due => shares.mark_changed(),
                 room = out.reserve(), if behind => match room {
                     // Slow proxies get no queue. When there is room, the newest change or topology
                     // is sent.
@@ -244,6 +259,7 @@ impl Stream {
                 }
             }
             Some(Body::Done(done)) => self.links.registry.done(done),
+            Some(Body::Demand(demand)) => self.claim.report(demand),
             Some(Body::Flush(flush)) => self.record(flush),
             Some(Body::Scripts(message)) => self.scripts.take(message),
             Some(Body::Register(_)) => {

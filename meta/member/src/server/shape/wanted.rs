@@ -122,6 +122,7 @@ pub(in crate::server) fn declaration(data: &pb::State) -> api::Declaration {
             .chain(goal.server_settings)
             .collect(),
         placement: goal.placement.or(Some(pb::goal::Rules { rules })),
+        users: crate::server::admin::users::declared::of(data),
     }
 }
 

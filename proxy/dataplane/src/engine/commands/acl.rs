@@ -5,19 +5,47 @@
 use super::local::{NO_PASSWORD, NOT_AN_INTEGER, SYNTAX, WRONG_PASSWORD, ok};
 use super::logins::Failures;
 use crate::clients::{CutReason, Port};
-use crate::command::{self, CATEGORIES, Local, LookupError};
+use crate::command::{self, CATEGORIES, Local, LookupError, ids};
 use crate::engine::core::connections::answers::Answer;
-use crate::engine::core::{Backend, Core, Flags, Role};
-use crate::engine::settings::Settings;
+use crate::engine::core::{Backend, Core, Event, Flags, Role};
+use crate::engine::inspect::acl_log::deny;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::strict_integer;
 use crate::resp::{Request, encode, write};
-use crate::users::{DEFAULT, Users};
+use crate::stats::UserMetrics;
+use crate::users::{DEFAULT, Denied, Permissions, User, Users};
 use std::collections::BTreeSet;
 use std::mem;
 
 /// The default and the maximum length of a password from ACL GENPASS, in bits.
 const GENPASS_BITS: (i64, i64) = (256, 4096);
+
+/// Client libraries wait and try again after this code.
+const USERS_UNKNOWN: &str =
+    "LOADING the proxy does not know the product's users yet: it waits for the metadata group";
+
+/// The error for a session that has not logged in: `text`, unless nobody can yet.
+pub(crate) fn unless_loading<'a>(core: &Core, text: &'a str) -> &'a str {
+    if core.central.are_known() { text } else { USERS_UNKNOWN }
+}
+
+/// The name and the password in AUTH.
+pub(crate) fn credentials<'a>(request: &Request<'a>) -> Option<(&'a [u8], &'a [u8])> {
+    match request.len() {
+        2 => Some((DEFAULT.as_bytes(), request.arg(1))),
+        3 => Some((request.arg(1), request.arg(2))),
+        _ => None,
+    }
+}
+
+/// Counts and logs a request that the session's user may not run. Returns its error.
+#[cold]
+pub(crate) fn note_denied(core: &mut Core, session: SessionId, denied: &Denied) -> String {
+    let name = core.user(session).name().to_owned();
+    core.user_stats(core.sessions[session].user).refusals += 1;
+    deny(core, session, name.as_bytes(), denied.logged());
+    denied.error()
+}
 
 /// `ACL CAT [category]`
 fn acl_cat(request: &Request<'_>, out: &mut Vec<u8>) -> Result<(), String> {
@@ -58,12 +86,11 @@ impl Access {
         session: SessionId,
         request: &Request<'_>,
     ) -> Answer {
-        match request.len() {
-            2 if core.settings.users.get(0).needs_no_password() => Err(NO_PASSWORD.into()),
-            2 => self.authenticate(core, session, DEFAULT.as_bytes(), request.arg(1)),
-            3 => self.authenticate(core, session, request.arg(1), request.arg(2)),
-            _ => Err(SYNTAX.into()),
+        if request.len() == 2 && core.users.get(0).needs_no_password() {
+            return Err(NO_PASSWORD.into());
         }
+        let (name, password) = credentials(request).ok_or(SYNTAX)?;
+        self.authenticate(core, session, name, password)
     }
 
     pub(super) fn authenticate(
@@ -73,13 +100,16 @@ impl Access {
         name: &[u8],
         password: &[u8],
     ) -> Answer {
-        let users = &core.settings.users;
+        let users = &core.users;
         let found = users.find(name);
         // An unknown user takes as much computation as a known one.
         let right = users.get(found.unwrap_or(0)).lets_in(password);
         match found {
             Some(user) if right => become_user(core, session, user),
+            _ if !core.central.are_known() => return Err(USERS_UNKNOWN.into()),
             _ => {
+                found.into_iter().for_each(|user| core.user_stats(user).refusals += 1);
+                deny(core, session, name, ("auth", b"AUTH"));
                 self.note_failed_login(core, session);
                 return Err(WRONG_PASSWORD.into());
             }
@@ -89,7 +119,11 @@ impl Access {
 }
 
 pub(crate) fn on_client_named(core: &mut Core, session: SessionId, name: &str) {
-    let users = &core.settings.users;
+    if !core.central.are_known() {
+        // It would never be logged in, and libraries connect again.
+        return core.cut(session, CutReason::Killed);
+    }
+    let users = &core.users;
     let found = users.find(name.as_bytes()).filter(|user| users.get(*user).is_enabled());
     if let Some(user) = found.filter(|_| core.sessions.contains(session)) {
         become_user(core, session, user);
@@ -98,9 +132,12 @@ pub(crate) fn on_client_named(core: &mut Core, session: SessionId, name: &str) {
 
 fn become_user(core: &mut Core, session: SessionId, user: u16) {
     core.act_as_nobody(session);
-    let needs_checks = core.settings.users.get(user).needs_checks();
+    let needs_checks = core.users.get(user).needs_checks();
+    core.end_usage(session);
+    core.sessions[session].user = user;
+    core.begin_usage(session);
+    core.emit(Event::UserChanged(session));
     let target = &mut core.sessions[session];
-    target.user = user;
     target.flags.set(Flags::AUTHENTICATED, target.entrance.port != Port::Sentinel);
     target.flags.set(Flags::CHECKED_USER, needs_checks);
 }
@@ -108,25 +145,37 @@ fn become_user(core: &mut Core, session: SessionId, user: u16) {
 /// Sets the user of a new session, or of one that sent RESET.
 pub(super) fn become_default(core: &mut Core, session: SessionId) {
     become_user(core, session, 0);
-    if !core.settings.users.get(0).needs_no_password() {
+    if !core.users.get(0).needs_no_password() {
         core.sessions[session].flags.remove(Flags::AUTHENTICATED);
     }
 }
 
-/// Applies new settings. Open sessions keep their user, with its new permissions. Sessions of a
-/// removed user are closed. Returns whether any user has changed.
-pub(crate) fn take_settings(core: &mut Core, settings: Settings) -> bool {
-    let users = settings.users.in_places_of(&core.settings.users);
-    let before = mem::replace(&mut core.settings, Settings { users, ..settings }).users;
-    if before == core.settings.users {
+/// Applies the users of the settings and of the topology. Open sessions keep their user, with its
+/// new permissions. Sessions of a removed user are closed. Returns whether any user has changed.
+pub(crate) fn take_users(core: &mut Core) -> bool {
+    let users = core.settings.users.with_central(&core.central).in_places_of(&core.users);
+    let before = mem::replace(&mut core.users, users);
+    if before == core.users {
         return false;
     }
-    let needs_no_password = core.settings.users.get(0).needs_no_password();
-    let sessions: Vec<SessionId> = core.sessions.iter().map(|(session, _)| session).collect();
-    for session in sessions {
+    for (place, _) in before.places().filter(|(_, user)| user.is_nobody()) {
+        *core.user_stats(place) = UserMetrics::default();
+    }
+    let needs_no_password = core.users.get(0).needs_no_password();
+    for session in core.session_ids() {
         let needs_checks = core.user(session).needs_checks();
-        if core.user(session).is_nobody() {
-            core.cut(session, CutReason::Killed);
+        let (user, target) = (core.user(session), &core.sessions[session]);
+        // A proxy that was cut off may have accepted a login after its password had been revoked.
+        let is_in_doubt = core.is_cut_off
+            && target.flags.contains(Flags::AUTHENTICATED)
+            && user.is_central()
+            && !user.has_logins_of(before.get(target.user));
+        if user.is_nobody() || is_in_doubt {
+            match core.sessions[session].flags.contains(Flags::ASKS) {
+                // It may have removed its own user, and gets that reply first, as in Redis.
+                true => core.close_when_drained(session),
+                false => core.cut(session, CutReason::Killed),
+            }
             continue;
         }
         let target = &mut core.sessions[session];
@@ -147,7 +196,7 @@ fn leave_changed_users(core: &mut Core, before: &Users) {
     let has_changed = |backend: &Backend| {
         !backend.retired
             && backend.user != 0
-            && at_servers(before, backend.user) != at_servers(&core.settings.users, backend.user)
+            && at_servers(before, backend.user) != at_servers(&core.users, backend.user)
     };
     let changed = core.backends.iter().filter(|(_, backend)| has_changed(backend));
     let changed: Vec<BackendId> = changed.map(|(backend, _)| backend).collect();
@@ -174,7 +223,7 @@ fn leave_changed_users(core: &mut Core, before: &Users) {
 /// Runs ACL and its subcommands.
 pub(super) fn acl(core: &Core, session: SessionId, local: Local, request: &Request<'_>) -> Answer {
     let mut out = Vec::new();
-    let users = &core.settings.users;
+    let users = &core.users;
     match local {
         Local::AclWhoAmI => write::bulk(&mut out, core.user(session).name().as_bytes()),
         Local::AclUsers => {
@@ -183,7 +232,8 @@ pub(super) fn acl(core: &Core, session: SessionId, local: Local, request: &Reque
         }
         Local::AclList => {
             write::array(&mut out, users.iter().count());
-            users.iter().for_each(|user| write::bulk(&mut out, user.line().as_bytes()));
+            let lines = users.iter().map(|user| user.line(&hashes(core, session, user)));
+            lines.for_each(|line| write::bulk(&mut out, line.as_bytes()));
         }
         Local::AclGetUser => acl_get_user(core, session, request.arg(2), &mut out),
         Local::AclCat => acl_cat(request, &mut out)?,
@@ -195,7 +245,7 @@ pub(super) fn acl(core: &Core, session: SessionId, local: Local, request: &Reque
 
 fn acl_get_user(core: &Core, session: SessionId, name: &[u8], out: &mut Vec<u8>) {
     let protocol = core.sessions[session].protocol;
-    let users = &core.settings.users;
+    let users = &core.users;
     let Some(user) = users.find(name).map(|user| users.get(user)) else {
         return write::null(out, protocol);
     };
@@ -209,21 +259,35 @@ fn acl_get_user(core: &Core, session: SessionId, name: &[u8], out: &mut Vec<u8>)
     };
     write::map(out, protocol, 6);
     list(out, b"flags", &user.flags());
-    let passwords = user.passwords();
+    let passwords = hashes(core, session, user);
     let passwords: Vec<&str> = passwords.iter().map(String::as_str).collect();
     list(out, b"passwords", &passwords);
-    let rules: [(&[u8], String); 3] =
-        [(b"commands", user.commands()), (b"keys", user.keys()), (b"channels", user.channels())];
-    for (name, text) in rules {
-        write::bulk(out, name);
-        write::bulk(out, text.as_bytes());
+    let fields = |out: &mut Vec<u8>, set: &Permissions| {
+        for (name, text) in set.fields() {
+            write::bulk(out, name.as_bytes());
+            write::bulk(out, text.as_bytes());
+        }
+    };
+    let (own, selectors) = user.permissions();
+    fields(out, own);
+    write::bulk(out, b"selectors");
+    write::array(out, selectors.len());
+    for selector in selectors {
+        write::map(out, protocol, 3);
+        fields(out, selector);
     }
-    list(out, b"selectors", &[]);
+}
+
+/// The hashes of a user's passwords that a session may see. Those of central users are only for
+/// sessions that could replace them, because the default user may need no password.
+fn hashes(core: &Core, session: SessionId, user: &User) -> Vec<String> {
+    let is_shown = !user.is_central() || core.user(session).may_run(ids::ACL_SETUSER);
+    if is_shown { user.passwords() } else { Vec::new() }
 }
 
 /// `ACL DRYRUN name command [arg ...]`
 fn acl_dry_run(core: &Core, request: &Request<'_>) -> Answer {
-    let users = &core.settings.users;
+    let users = &core.users;
     let shown = |i: usize| String::from_utf8_lossy(request.arg(i)).into_owned();
     let user = users.find(request.arg(2));
     let user = user.ok_or_else(|| format!("ERR User '{}' not found", shown(2)))?;

@@ -8,7 +8,7 @@ use super::local::{NOT_AN_INTEGER, WRONG_PASSWORD, ok};
 use crate::clients::Port;
 use crate::command::CommandId;
 use crate::engine::Engine;
-use crate::engine::commands::acl::become_default;
+use crate::engine::commands::acl::{become_default, unless_loading};
 use crate::engine::commands::local::name_session;
 use crate::engine::core::connections::answers::Answer;
 use crate::engine::core::{Call, Core, Flags, Flow, Lane, Session};
@@ -91,6 +91,11 @@ impl Engine {
         {
             return flow;
         }
+        if self.core.sessions[session].entrance.port != Port::Sentinel
+            && let Some(flow) = hello.credentials.and_then(|it| self.await_seat(session, it))
+        {
+            return flow;
+        }
         let answer = self.greet(session, &hello);
         self.core.answer(session, id, answer)
     }
@@ -122,7 +127,7 @@ impl Engine {
             Port::Ordinary | Port::Cluster => target.flags.contains(Flags::AUTHENTICATED),
         };
         if !is_logged_in {
-            return Err(HELLO_UNAUTHENTICATED.into());
+            return Err(unless_loading(&self.core, HELLO_UNAUTHENTICATED).into());
         }
         if let Some(name) = hello.name {
             name_session(&mut self.core, session, name)?;

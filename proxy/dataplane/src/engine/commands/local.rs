@@ -54,6 +54,9 @@ fn question(local: Local, is_node: bool) -> Option<Question> {
         Local::SlowlogGet => Question::SlowlogGet,
         Local::SlowlogLen => Question::SlowlogLen,
         Local::SlowlogReset => Question::SlowlogReset,
+        Local::AclSetUser => Question::AclSetUser,
+        Local::AclDelUser => Question::AclDelUser,
+        Local::AclLog => Question::AclLog,
         Local::Monitor => Question::Monitor,
         _ => return None,
     })
@@ -99,6 +102,8 @@ pub(crate) fn run(core: &mut Core, call: Call<'_>, local: Local) -> Flow {
         Local::Select => return select(core, call),
         Local::Ping => ping(request, &core.sessions[session]),
         Local::Echo => Ok(encode::bulk(request.arg(1))),
+        // Each change of a user is stored before its reply.
+        Local::AclSave => ok(),
         Local::Role => Ok(role()),
         Local::Quit => return quit(core, session, id),
 

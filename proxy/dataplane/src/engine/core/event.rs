@@ -6,6 +6,7 @@ use crate::engine::core::{InFlight, State};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SlotSet;
 use crate::topology::Address;
+use codis_proto::link::v1::AclLogEntry;
 use std::collections::VecDeque;
 
 /// Something that features may have to act on. A backend that a queued event names is not removed.
@@ -15,6 +16,10 @@ pub(crate) enum Event {
     Rejected(SessionId),
     /// A session's requests go to other connections from now on, because its user has changed.
     LaneChanged(SessionId),
+    /// A session has logged in, or has been reset.
+    UserChanged(SessionId),
+    /// Something was refused to a session, for ACL LOG.
+    Denied(SessionId, Box<AclLogEntry>),
     /// The cache has answered a request that was slow.
     SlowHit {
         session: SessionId,

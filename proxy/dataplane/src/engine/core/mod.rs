@@ -12,6 +12,7 @@ mod fault_injection;
 mod repair;
 pub(super) mod routing;
 pub(super) mod servers;
+mod usage;
 
 pub(crate) use connections::backend::{Backend, Body, Role, State};
 pub(crate) use connections::flags::Flags;
@@ -42,7 +43,8 @@ use crate::engine::core::servers::scripts::Scripts;
 use crate::engine::core::servers::table::Routes;
 use crate::engine::{Effect, Settings};
 use crate::ids::{Arena, BackendId, OfBackend, OfSession, SessionId};
-use crate::stats::{CommandStats, ShardMetrics};
+use crate::stats::{CommandStats, ShardMetrics, UserMetrics};
+use crate::users::{CentralUsers, Users};
 use connections::pool::Pool;
 use routing::split::Plan;
 use slab::Slab;
@@ -53,6 +55,10 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) settings: Settings,
+    /// The users that clients can log in as: those of the settings and of the topology.
+    pub(crate) users: Users,
+    /// Those of the topology.
+    pub(crate) central: CentralUsers,
     /// The shard's number.
     pub(crate) shard: usize,
     /// Microseconds since the driver's start.
@@ -70,7 +76,7 @@ pub(crate) struct Core {
     /// When a server last reported that it is busy running a script.
     pub(crate) busy_us: Option<u64>,
     /// The proxy has been without its metadata group for longer than an election takes.
-    is_cut_off: bool,
+    pub(crate) is_cut_off: bool,
     /// The slots of Redis Cluster that the cluster port answers for.
     pub(crate) node_share: Share,
     /// Another proxy of the product cannot check short cursors.
@@ -128,6 +134,8 @@ pub(crate) struct Stats {
     pub(crate) cuts: [u64; CutReason::ALL.len()],
     /// Errors sent to clients, by code, such as `WRONGTYPE`.
     pub(crate) errors: BTreeMap<String, u64>,
+    /// By the index of the user; see [`usage`].
+    users: Vec<UserMetrics>,
 }
 
 impl Stats {
@@ -138,13 +146,18 @@ impl Stats {
             shard: ShardMetrics::default(),
             cuts: [0; CutReason::ALL.len()],
             errors: BTreeMap::new(),
+            users: Vec::new(),
         }
     }
 }
 
 impl Core {
     pub(crate) fn new(settings: Settings, shard: usize, unix_us_at_start: u64, seed: u64) -> Self {
+        let central =
+            if settings.follows_group { CentralUsers::unknown() } else { CentralUsers::default() };
         Self {
+            users: settings.users.with_central(&central),
+            central,
             settings,
             shard,
             now_us: 0,

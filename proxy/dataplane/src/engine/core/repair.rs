@@ -24,6 +24,7 @@ fn may_wake(session: &Session) -> bool {
             | Stall::Queuing
             | Stall::Tracking
             | Stall::Cache
+            | Stall::Limit
     )
 }
 
@@ -90,6 +91,7 @@ impl Core {
     /// A core without sessions and connections, and with an empty topology. The settings, the clock
     /// and the counters are kept, and ids are not reused.
     pub(crate) fn restarted(&mut self) -> Self {
+        self.session_ids().into_iter().for_each(|session| self.end_usage(session));
         let mut fresh = Self::new(
             self.settings.clone(),
             self.shard,
@@ -97,6 +99,7 @@ impl Core {
             self.random.u64(..),
         );
         (fresh.now_us, fresh.is_cut_off) = (self.now_us, self.is_cut_off);
+        (fresh.users, fresh.central) = (self.users.clone(), self.central.clone());
         (fresh.sessions, fresh.backends) = (self.sessions.emptied(), self.backends.emptied());
         mem::swap(&mut fresh.stats, &mut self.stats);
         fresh.stats.shard.restarts += 1;

@@ -12,5 +12,6 @@ pub(super) mod cache;
 pub(super) mod fanout;
 pub(super) mod modes;
 pub(super) mod pubsub;
+pub(super) mod quotas;
 pub(super) mod tracking;
 pub(super) mod transaction;

@@ -4,6 +4,7 @@
 use crate::clients::Port;
 use crate::command::{self, CommandId, ids};
 use crate::engine::Engine;
+use crate::engine::commands::acl;
 use crate::engine::core::{Call, Flags, Flow, runs_script};
 use crate::engine::features::pubsub::{self, subscribes};
 use crate::engine::inspect::monitor;
@@ -61,7 +62,8 @@ impl Engine {
         if !flags.contains(Flags::AUTHENTICATED)
             && !id.command().flags.intersects(command::Flags::NO_AUTH)
         {
-            return Some(self.core.reject(session, id, "NOAUTH Authentication required."));
+            let text = acl::unless_loading(&self.core, "NOAUTH Authentication required.");
+            return Some(self.core.reject(session, id, text));
         }
         if flags.contains(Flags::CHECKED_USER) {
             // New rules apply from the next request on. This one may have taken something already.
@@ -188,7 +190,7 @@ impl Engine {
     }
 
     /// Whether the session's next request was offered before and has begun.
-    fn has_begun(&self, session: SessionId) -> bool {
+    pub(super) fn has_begun(&self, session: SessionId) -> bool {
         self.blocking.has_request(session)
             || self.core.loans.contains_key(&session)
             || self.transactions.has_parts(session)
@@ -196,7 +198,7 @@ impl Engine {
 
     /// Refuses a request that the session's user may not run.
     #[cold]
-    fn forbid(&mut self, call: Call<'_>) -> Option<Flow> {
+    pub(super) fn forbid(&mut self, call: Call<'_>) -> Option<Flow> {
         let Call { session, id, request } = call;
         let user = self.core.user(session);
         let mut denied = user.check(id, request).err();
@@ -206,7 +208,7 @@ impl Engine {
                 denied = denied.take().or_else(|| user.check(id, request).err());
             });
         }
-        let text = denied?.error();
+        let text = acl::note_denied(&mut self.core, session, &denied?);
         Some(self.refuse(session, id, &text))
     }
 

@@ -3,7 +3,7 @@
 use crate::clients::CutReason;
 use crate::command::{self, Local, LookupError, Route, ids};
 use crate::engine::Engine;
-use crate::engine::commands::local;
+use crate::engine::commands::{acl, local};
 use crate::engine::core::routing::walk::is_walk;
 use crate::engine::core::{Call, Flags, Flow, Location, is_reserved};
 use crate::engine::features::modes::{cluster, sentinel};
@@ -84,7 +84,7 @@ impl Engine {
 
     /// Passes a command that the proxy answers itself to its feature, if it has one.
     fn dispatch_local(&mut self, call: Call<'_>, local: Local) -> Flow {
-        let Call { session, id, request } = call;
+        let Call { session, id, .. } = call;
         if matches!(local, Local::Info | Local::Ping)
             && let Some(flow) = self.fans.ask_named(&mut self.core, call)
         {
@@ -96,11 +96,11 @@ impl Engine {
             return flow;
         }
         match local {
-            Local::Auth => self.core.wait_to_change_user(session).unwrap_or_else(|| {
-                let answer = self.access.auth(&mut self.core, session, request);
-                self.handle_events();
-                self.core.answer(session, id, answer)
-            }),
+            Local::Auth => self.auth(call),
+            // These need a rule of their own, which a user with all permissions may lack.
+            Local::AclSetUser | Local::AclDelUser | Local::AclLog => {
+                self.forbid(call).unwrap_or_else(|| local::run(&mut self.core, call, local))
+            }
             Local::Hello => self.hello(call),
             Local::Cluster => self.modes.cluster(&mut self.core, call),
             Local::ClientMaintNotifications => self.modes.maint_notifications(&mut self.core, call),
@@ -127,6 +127,17 @@ impl Engine {
             | Local::ClientGetRedir => self.trackers.track(&mut self.core, call, local),
             _ => local::run(&mut self.core, call, local),
         }
+    }
+
+    fn auth(&mut self, Call { session, id, request }: Call<'_>) -> Flow {
+        let waits = self.core.wait_to_change_user(session);
+        waits.or_else(|| self.await_seat(session, acl::credentials(request)?)).unwrap_or_else(
+            || {
+                let answer = self.access.auth(&mut self.core, session, request);
+                self.handle_events();
+                self.core.answer(session, id, answer)
+            },
+        )
     }
 
     /// Continues with what follows the header of the reply to EXEC, and runs the queued requests

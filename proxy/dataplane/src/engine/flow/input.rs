@@ -179,14 +179,30 @@ impl Engine {
 
     /// Runs the complete requests at the start of `bytes` and returns how many bytes they used.
     /// `whole` is the buffer of `bytes`, if it may be passed on.
+    #[inline(always)]
     fn consume(&mut self, session: SessionId, bytes: &[u8], whole: Option<&Rc<Vec<u8>>>) -> usize {
+        match self.core.sessions[session].flags.contains(Flags::LIMITED) {
+            true => self.consume_limited(session, bytes, whole),
+            false => self.consume_up_to(session, bytes, bytes.len(), whole),
+        }
+    }
+
+    /// The same for the requests that begin before `end`.
+    #[inline(never)]
+    pub(super) fn consume_up_to(
+        &mut self,
+        session: SessionId,
+        bytes: &[u8],
+        end: usize,
+        whole: Option<&Rc<Vec<u8>>>,
+    ) -> usize {
         let mut progress = match self.core.sessions[session].partial.take() {
             Some(progress) => *progress,
             None => std::mem::take(&mut self.progress),
         };
         let mut position = 0;
         self.core.input_end = bytes.as_ptr_range().end.addr();
-        while position < bytes.len() && may_run(&mut self.core, session) {
+        while position < end && may_run(&mut self.core, session) {
             let rest = &bytes[position..];
             let unauthenticated;
             let limits = if self.core.sessions[session].flags.contains(Flags::AUTHENTICATED) {
@@ -375,7 +391,7 @@ fn put_back(core: &mut Core, session: SessionId, mut input: Vec<u8>, used: usize
     }
     // To move a long rest for each request or turn would take longer than to run the requests.
     let left = input.len() - used;
-    if (left >= LARGE_BYTES || target.stall == Stall::Turn) && used < left {
+    if (left >= LARGE_BYTES || matches!(target.stall, Stall::Turn | Stall::Limit)) && used < left {
         (target.input, target.run) = (input, used);
         return;
     }
@@ -408,7 +424,7 @@ fn limits_before_login(core: &Core) -> Limits {
 
 /// Whether the session may run another request now.
 #[inline(always)]
-fn may_run(core: &mut Core, session: SessionId) -> bool {
+pub(super) fn may_run(core: &mut Core, session: SessionId) -> bool {
     let target = &mut core.sessions[session];
     if target.stall != Stall::None || target.flags.intersects(Flags::DEAD | Flags::CLOSING) {
         return false;

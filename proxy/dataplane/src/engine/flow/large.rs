@@ -102,7 +102,7 @@ impl Engine {
             return;
         }
         let passed = self.core.sessions[session].output.take_sent(&mut self.core.pool, count);
-        self.core.on_client_sent(session, count);
+        self.on_client_sent(session, count);
         self.core.stats.shard.reply_bytes_spliced += passed as u64;
         let source = &mut self.core.backends[backend];
         source.counters.bytes_in += passed as u64;

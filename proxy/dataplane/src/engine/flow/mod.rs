@@ -1,6 +1,6 @@
 //! The path of a request, from a client's bytes to the reply.
 //!
-//! - [`input`] parses requests.
+//! - [`input`] parses requests. [`limited`] decides how many, for a user with limits.
 //! - [`dispatch`] looks up the command and passes the request to the feature that runs it, or to
 //!   the server of its key. [`checks`] comes before that for some sessions. [`keys`] is for
 //!   requests with several keys.
@@ -19,6 +19,7 @@ pub(super) mod drain;
 mod input;
 mod keys;
 pub(super) mod large;
+mod limited;
 mod owners;
 mod ports;
 pub(super) mod relay;

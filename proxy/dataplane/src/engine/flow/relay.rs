@@ -61,7 +61,7 @@ impl Engine {
         let is_value = target.partial.as_ref()?.args.len() >= 2;
         let is_plain = (target.flags - Flags::HEAVY - Flags::STEERED).are_ordinary()
             && !self.modes.has_redirected(session)
-            && !target.flags.intersects(ending)
+            && !target.flags.intersects(ending | Flags::LIMITED)
             && !target.has_state();
         let is_quiet =
             target.stall == Stall::None && target.in_flight() == 0 && target.reply_bytes() == 0;

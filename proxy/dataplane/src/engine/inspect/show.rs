@@ -37,6 +37,7 @@ impl Engine {
             },
             sessions_cut: cuts.filter(|(_, count)| *count > 0).collect(),
             errors: self.core.stats.errors.clone(),
+            users: self.core.usage(),
             pubsub: self.pubsub.stats(),
             commands: (0..)
                 .map(CommandId)
@@ -78,6 +79,7 @@ impl Engine {
     /// Sets every counter to zero.
     pub fn reset_stats(&mut self) {
         self.core.stats = Stats::new(self.core.stats.commands.len());
+        self.core.session_ids().into_iter().for_each(|session| self.core.begin_usage(session));
         self.pubsub.reset_stats();
         self.cache.reset_stats();
         for (_, backend) in self.core.backends.iter_mut() {
@@ -121,7 +123,7 @@ impl Engine {
             output_bytes: target.reply_bytes(),
             in_flight: target.in_flight() as usize,
             command: target.last_command.command().name,
-            user: self.core.settings.users.get(target.user).name().to_owned(),
+            user: self.core.users.get(target.user).name().to_owned(),
             subscriptions: self
                 .pubsub
                 .subscriptions(session)

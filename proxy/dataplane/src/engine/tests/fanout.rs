@@ -24,6 +24,7 @@ impl Pair {
             slots: slots.collect(),
             placement: Arc::default(),
             is_v1: false,
+            users: Default::default(),
             rules: Default::default(),
         }));
         self.serve();

@@ -423,7 +423,7 @@ fn proxies(status: &api::Status, found: &mut Vec<Problem>) {
 }
 
 /// The first names of a list, and how many more there are.
-fn some_of(names: &[String]) -> String {
+pub(super) fn some_of(names: &[String]) -> String {
     let shown = names[..names.len().min(SHOWN_MAX)].join(", ");
     match names.len().saturating_sub(SHOWN_MAX) {
         0 => shown,

@@ -35,7 +35,7 @@ const SCRIPTS: &[(&str, &str)] = &scripts! {
     "live.js" "api.js" "dom.js" "words.js" "format.js" "dialogs.js" "tables.js" "polled.js"
     "charts.js" "lookup.js" "memory.js" "slots.js" "groups.js" "spares.js" "shape.js" "problems.js"
     "overview.js" "placement.js" "proxies.js" "members.js" "timeline.js" "backups.js" "settings.js"
-    "history.js" "main.js"
+    "users.js" "history.js" "main.js"
 };
 
 /// A file, ready to be sent.

@@ -45,8 +45,8 @@ bitflags::bitflags! {
         /// Its requests use connections that are logged in as its user: it is restricted and has
         /// run a script.
         const ACTS = 1 << 19;
-        /// CLIENT NO-TOUCH ON.
-        const NO_TOUCH = 1 << 20;
+        /// Its user has limits.
+        const LIMITED = 1 << 20;
         /// CLIENT CACHING was sent. It applies to the next request.
         const CACHING = 1 << 21;
         /// Its user's requests have to be checked.
@@ -79,6 +79,10 @@ bitflags::bitflags! {
         const GAVE_UP = 1 << 34;
         /// Its pending question to the control thread was sent under CLIENT REPLY OFF or SKIP.
         const UNHEARD = 1 << 35;
+        /// CLIENT NO-TOUCH ON.
+        const NO_TOUCH = 1 << 36;
+        /// It is in the queue of its user's limits.
+        const QUEUED = 1 << 37;
     }
 }
 

@@ -14,7 +14,7 @@ impl Core {
         peer: Option<SocketAddr>,
         mut flags: Flags,
     ) -> SessionId {
-        let user = self.settings.users.get(0);
+        let user = self.users.get(0);
         flags.set(Flags::AUTHENTICATED, user.needs_no_password());
         flags.set(Flags::CHECKED_USER, user.needs_checks());
         flags.set(Flags::NEEDS_CHECKS, self.needs_checks());
@@ -36,6 +36,7 @@ impl Core {
         if self.sessions[session].stall == Stall::Turn {
             self.leave_queue(session);
         }
+        self.end_usage(session);
         self.sessions.remove(session);
         self.failover.end_session(session);
         if self.sessions.is_empty() {

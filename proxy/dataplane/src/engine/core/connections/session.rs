@@ -14,6 +14,7 @@ use crate::engine::core::{Flags, InFlight, Kind};
 use crate::ids::SessionId;
 use crate::resp::request::Progress;
 use crate::resp::{Protocol, Request};
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -54,6 +55,8 @@ pub(crate) enum Stall {
     Tracking,
     /// A reply is being fetched for the cache of hot keys.
     Cache,
+    /// Its user has reached a limit.
+    Limit,
 }
 
 /// Whether a session watches keys.
@@ -131,6 +134,8 @@ pub(crate) struct Session {
     pub(crate) head: u32,
     /// The sequence of the next request.
     pub(crate) next: u32,
+    /// See [`Session::requests`].
+    requests: Cell<u64>,
     /// The sequence of the last request that has had its turn at a slow server.
     pub(crate) admitted: Option<u32>,
     pub(crate) window: Window,
@@ -182,6 +187,7 @@ impl Session {
             reorder: None,
             head: 0,
             next: 0,
+            requests: Cell::new(0),
             admitted: None,
             window: Window::default(),
             heavy: Heavy::default(),
@@ -213,6 +219,13 @@ impl Session {
     #[inline]
     pub(crate) fn in_flight(&self) -> u32 {
         self.next.wrapping_sub(self.head)
+    }
+
+    /// How many sequences it has taken. Each call notes whether they have wrapped around.
+    pub(crate) fn requests(&self) -> u64 {
+        let known = self.requests.get();
+        self.requests.set(known + u64::from(self.next.wrapping_sub(known as u32)));
+        self.requests.get()
     }
 
     /// Counts bytes from the client, before they are run.

@@ -26,7 +26,7 @@ impl Core {
     #[cold]
     pub(super) fn become_server_user(&mut self, backend: BackendId) {
         let target = &mut self.backends[backend];
-        let user = self.settings.users.get(target.user - 1);
+        let user = self.users.get(target.user - 1);
         let user = user.at_servers(&self.settings.product_auth);
         let greeting = &mut target.handshake.greeting;
         write::request(greeting, &[b"MULTI"]);
@@ -129,7 +129,7 @@ impl Core {
     }
 
     pub(crate) fn user(&self, session: SessionId) -> &User {
-        self.settings.users.get(self.sessions[session].user)
+        self.users.get(self.sessions[session].user)
     }
 
     /// Sends a session's requests to other connections from now on, because its user has changed.

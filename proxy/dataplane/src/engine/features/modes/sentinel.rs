@@ -79,8 +79,7 @@ impl Modes {
         login: (&[u8], &[u8]),
     ) -> bool {
         let (name, password) = login;
-        let (users, own) =
-            (&core.settings.users, core.settings.config.proxy_sentinel_auth.expose());
+        let (users, own) = (&core.users, core.settings.config.proxy_sentinel_auth.expose());
         let is_own = !own.is_empty()
             && name == DEFAULT.as_bytes()
             && bool::from(Sha256::digest(password).ct_eq(&Sha256::digest(own)));
@@ -92,6 +91,14 @@ impl Modes {
             self.watchers.entry(session).or_default().user = Some(shown(name));
         }
         is_own || is_of_user
+    }
+
+    /// The sessions of the Sentinel port whose user has been removed.
+    pub(crate) fn of_removed_users(&self, core: &Core) -> Vec<SessionId> {
+        let is_removed = |name: &String| core.users.find(name.as_bytes()).is_none();
+        let removed =
+            self.watchers.iter().filter(|(_, it)| it.user.as_ref().is_some_and(is_removed));
+        removed.map(|(session, _)| *session).collect()
     }
 
     /// Whether a session of the Sentinel port may run its commands.

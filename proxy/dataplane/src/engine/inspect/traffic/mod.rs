@@ -377,7 +377,7 @@ impl Traffic {
             Some(BusyClient {
                 addr: crate::clients::address(session.peer),
                 name: identity.map_or_else(String::new, |identity| identity.name.clone()),
-                user: core.settings.users.get(session.user).name().to_owned(),
+                user: core.users.get(session.user).name().to_owned(),
                 ops_per_s: rates.requests,
                 bytes_per_s: rates.bytes,
             })

@@ -14,6 +14,7 @@ import { outageBanner } from './problems.js';
 import { proxiesView } from './proxies.js';
 import { settingsView } from './settings.js';
 import { slotsView } from './slots.js';
+import { usersView } from './users.js';
 import { language, loadLanguage, said, setLanguage, t } from './words.js';
 
 /** The views, by their name in the URL. */
@@ -23,6 +24,7 @@ const VIEWS = {
   groups: [() => t('Groups'), groupsView],
   placement: [() => t('Placement'), placementView],
   proxies: [() => t('Proxies'), proxiesView],
+  users: [() => t('Users'), usersView],
   members: [() => t('Members'), membersView],
   backups: [() => t('Backups'), backupsView],
   settings: [() => t('Settings'), settingsView],

@@ -1,4 +1,4 @@
-//! Clients that leave while they wait for a slow server.
+//! Clients that leave while they wait for a slow server, or for their user's limits.
 //!
 //! A closed connection looks like one whose sending side is closed. Only the time tells them apart:
 //! a client that has nothing more to say closes at once, and one that gives up has waited first.
@@ -23,11 +23,15 @@ impl Core {
     pub(crate) fn on_departure(&mut self, session: SessionId) {
         let Some(target) = self.sessions.get_mut(session) else { return };
         let waited_us = since_us(self.now_us).wrapping_sub(target.received_us);
-        let waits = target.stall == Stall::Turn || target.in_flight() > 0;
+        let waits = matches!(target.stall, Stall::Turn | Stall::Limit) || target.in_flight() > 0;
         if !waits || waited_us < WAITED_US_MIN || target.flags.contains(Flags::REPLY_OFF) {
             return;
         }
         target.flags.insert(Flags::GAVE_UP);
+        if target.stall == Stall::Limit {
+            // Its requests would use up the user's limits for nobody.
+            return self.cut(session, CutReason::GaveUp);
+        }
         let Some(backend) = self.throttled.iter().find(|it| self.delays(**it, session)) else {
             return;
         };
