@@ -22,6 +22,7 @@ use crate::status::{Group, Status};
 use crate::tools;
 use crate::traits::{self, Traits};
 use crate::transitions;
+use crate::users::UserChanges;
 use crate::watchdog::Watchdog;
 use codis_testbed::Network;
 use fastrand::Rng;
@@ -72,6 +73,8 @@ pub(crate) fn run(
         History::begin(Cluster::start(&plan.setup, installed, programs, site)?, plan)?;
     let early = plan.backups.filter(|choices| backups::begins_early(*choices));
     history.backup = early.map(|choices| Backup::begin(&history.cluster, choices)).transpose()?;
+    let proxies = Vec::from_iter(history.cluster.proxies.iter().map(|one| one.address.clone()));
+    let users = UserChanges::start(&history.cluster.admin, proxies);
     for episode in &plan.episodes {
         say(&format!("EPISODE: {episode}"));
         let (known, result) = (history.minor.len(), history.run(episode));
@@ -88,6 +91,7 @@ pub(crate) fn run(
         let result = history.reshape(round);
         history.watchdog.check().and(result)?;
     }
+    let user_changes = users.stop()?;
     history.minor.pop().map_or(Ok(()), Err)?;
     let backed_up = plan.backups.map(|choices| {
         let backup =
@@ -108,7 +112,8 @@ pub(crate) fn run(
     }
     check_passwords(&mut history.cluster)?;
     let History { items_checked, remedies, .. } = history;
-    let checked = format!("{items_checked} values checked, remedies by the operator: {remedies}");
+    let checked = format!("{items_checked} values and {user_changes} changes of users checked");
+    let checked = format!("{checked}, remedies by the operator: {remedies}");
     let changed = if plan.changes_password { "; the password was changed" } else { "" };
     Ok(format!("{checked}{backed_up}{imported}{named}{changed}"))
 }

@@ -33,6 +33,7 @@ mod tools;
 mod traits;
 mod transfers;
 mod transitions;
+mod users;
 mod values;
 mod watchdog;
 

@@ -23,6 +23,7 @@ pub(crate) enum Rule {
     OperationsEnd,
     NoStaleProxy,
     Passwords,
+    Users,
     Backups,
     Shapes,
     Names,
@@ -49,6 +50,7 @@ impl Rule {
             Self::Shapes => "the product takes its declared shape, and clients get no error",
             Self::Names => "outdated or failing names need no operator, and status reports them",
             Self::Survives => "the product survives what status says that it survives",
+            Self::Users => "a change of a user holds on every proxy when its command returns",
             Self::Passwords => "passwords stay secret and in force, and change without an error",
         }
     }
