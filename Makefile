@@ -1,7 +1,7 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
-	bench-backup bench-overload bench-write-acks bench-instructions soak fleet clients fuzz \
+	bench-backup bench-overload bench-write-acks bench-users bench-instructions soak fleet clients fuzz \
 	proto commands settings problems metrics interfaces behaviour package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
@@ -73,6 +73,9 @@ bench-scripts: ## Measure what the checks of script_keys cost the servers; under
 
 bench-write-acks: ## Compare writes per second with and without write_acks; about a minute
 	@scripts/bench-write-acks.sh
+
+bench-users: ## Measure how exactly a limit holds, and what a flood costs another user; three minutes
+	@scripts/bench-users.sh
 
 bench-failover: ## Compare failover with Sentinel; two hours, or minutes with ROUNDS=10 or FAULT=killed
 	@scripts/bench-cluster.sh failover $(if $(FAULT),--alone --faults $(FAULT)) \
