@@ -14,6 +14,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use super::OpenError;
@@ -110,7 +111,9 @@ pub(super) fn store(dir: &Path, found: Found) -> io::Result<()> {
 /// Replaces a file atomically and durably: writes a new file, then renames it.
 pub(super) fn replace(dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     let beside = dir.join(format!("{name}.new"));
-    let mut file = File::create(&beside)?;
+    // An image has the hashes of users' passwords.
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o660).open(&beside)?;
     file.write_all(content)?;
     file.sync_all()?;
     fs::rename(&beside, dir.join(name))?;

@@ -28,6 +28,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -454,6 +455,10 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
 /// Checks the log's files, reports what will be cut off, and opens the engine.
 fn open_engine(dir: &Path, files: Arc<Files>) -> Result<Engine<Files>, OpenError> {
     fs::create_dir_all(dir).map_err(|error| OpenError::io("create", dir, error))?;
+    // The state has the hashes of users' passwords. Some file systems have no modes.
+    let _ = fs::metadata(dir).and_then(|it| {
+        fs::set_permissions(dir, fs::Permissions::from_mode(it.permissions().mode() & !0o007))
+    });
     let found = scan::check(dir)?;
     for hollow in &found.hollow {
         tracing::info!("removing {}, which was created on a full disk", hollow.display());
