@@ -7,6 +7,7 @@ use super::lookup::{arity_fits, by_full_name, resolve};
 use super::{COMMANDS, CommandId, Flags, KeyFlags, Local, LookupError, Route, glob, learned};
 use crate::resp::write::{array, bulk, error, integer, map, null, set};
 use crate::resp::{Protocol, Request};
+use std::sync::LazyLock;
 
 /// Appends the reply to a command that the table can answer: COMMAND, its subcommands, and HELP.
 /// Returns whether this is one.
@@ -165,8 +166,13 @@ pub const CATEGORIES: [&str; 22] = [
 
 /// The commands of an ACL category, given without `@`.
 pub fn in_category(category: &str) -> impl Iterator<Item = CommandId> {
-    let all = (0..COMMANDS.len() as u16).map(CommandId);
-    all.filter(move |id| is_in_category(*id, category))
+    // Thousands of users may name a category.
+    static MEMBERS: LazyLock<[Vec<CommandId>; CATEGORIES.len()]> = LazyLock::new(|| {
+        let all = (0..COMMANDS.len() as u16).map(CommandId);
+        CATEGORIES.map(|category| all.clone().filter(|id| is_in_category(*id, category)).collect())
+    });
+    let place = CATEGORIES.iter().position(|known| known.eq_ignore_ascii_case(category));
+    place.into_iter().flat_map(|place| MEMBERS[place].iter().copied())
 }
 
 /// Whether the command is in the ACL category, given without `@`.

@@ -18,33 +18,36 @@ const PERIOD_MIN: Duration = Duration::from_millis(10);
 /// Divides the limits for as long as the process runs. It sleeps while no user has any.
 pub(super) async fn divide(state: Arc<State>, shared: Arc<Shared>) {
     let (mut topology, mut granted) = (state.topologies(), shared.shares.subscribe());
+    // What the last division was made from.
+    let (mut last, mut period) = (None, PERIOD);
     loop {
         let users = topology.borrow_and_update().users.clone();
         if users.limited().next().is_none() {
             shared.shares.send_replace(Shares::default());
             shared.demand.send_if_modified(|old| !std::mem::take(old).users.is_empty());
+            last = None;
             if topology.changed().await.is_err() {
                 return;
             }
             continue;
         }
-        let mut period = PERIOD;
         // Without the demand of every shard, the shares stay.
-        if let Ok(demands) = state.shards.ask_all(ShardMessage::Demand).await.complete() {
-            let (demand, of_shards) = division(&users, &granted.borrow_and_update(), &demands);
+        let demands = state.shards.ask_all(ShardMessage::Demand).await.complete().ok();
+        let inputs = demands.map(|demands| (users, granted.borrow_and_update().clone(), demands));
+        if let Some(inputs) = inputs.filter(|inputs| last.as_ref() != Some(inputs)) {
+            let (users, own, demands) = last.insert(inputs);
+            let (demand, of_shards) = division(users, own, demands);
             for (shard, shares) in of_shards.into_iter().enumerate() {
                 // An error means that the shard has ended.
                 let _ = state.shards.tell(shard, ShardMessage::Shares(shares));
             }
             // Free connections move in two steps: they are taken back, and then given.
             let is_moving = |(name, user): (&String, &UserDemand)| {
-                let own = granted.borrow().users.get(name).map(|share| share.connections);
+                let own = own.users.get(name).map(|share| share.connections);
                 user.connections_waiting > 0
                     || own.is_some_and(|own| user.connections_allowed > own.max(user.connections))
             };
-            if demand.users.iter().any(is_moving) {
-                period = 2 * PERIOD_MIN;
-            }
+            period = if demand.users.iter().any(is_moving) { 2 * PERIOD_MIN } else { PERIOD };
             shared.demand.send_if_modified(|old| std::mem::replace(old, demand) != *old);
         }
         sleep(PERIOD_MIN).await;

@@ -11,7 +11,7 @@ pub(super) const WINDOW_US: u64 = 200_000;
 /// How much of the measured use is forgotten per second, at most.
 const FORGOTTEN_PER_S: f64 = 2.0;
 
-/// Work may begin while there are tokens, and may take more than there are. The default is no limit.
+/// Work may begin while there are tokens, and may overdraw them. The default is no limit.
 #[derive(Debug, Default)]
 pub(super) struct Bucket {
     /// The limit for all proxies, per second; 0 for none.

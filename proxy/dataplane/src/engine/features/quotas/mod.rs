@@ -1,9 +1,9 @@
 //! The limits of users: requests and bytes per second ([`rates`]), and connections ([`seats`]).
 //!
-//! A limit holds for all proxies together. The shard reports its demand, and gets a share. A session
-//! over the share stalls before its next request, so nothing is in flight for it that a barrier
-//! would wait for. Only sessions with [`Flags::LIMITED`] come here, once per read and not per
-//! request ([`crate::engine::flow::limited`]).
+//! A limit holds for all proxies together. The shard reports its demand, and gets a share. A
+//! session over the share stalls before its next request, so nothing is in flight for it that a
+//! barrier would wait for. Only sessions with [`Flags::LIMITED`] come here, once per read and not
+//! per request ([`crate::engine::flow::limited`]).
 
 mod bucket;
 mod rates;
@@ -29,8 +29,8 @@ struct Quota {
 pub(crate) struct Quotas {
     /// By the index of the user.
     users: BTreeMap<u16, Box<Quota>>,
-    /// For a session that has or awaits a seat: the index of that user. A session that logs in needs
-    /// the seat before it has the user.
+    /// For a session that has or awaits a seat: the index of that user. A session that logs in
+    /// needs the seat before it has the user.
     seated: ahash::AHashMap<SessionId, u16>,
     /// The waiting session that may run now.
     turn: Option<SessionId>,
@@ -199,8 +199,8 @@ impl Quotas {
         }
     }
 
-    /// Counts bytes that were sent to a session. Messages to listeners are left out, because nothing
-    /// could slow them down.
+    /// Counts bytes that were sent to a session. Messages to listeners are left out, because
+    /// nothing could slow them down.
     #[inline]
     pub(crate) fn on_sent(&mut self, core: &Core, session: SessionId, bytes: usize) {
         if !self.users.is_empty()
