@@ -75,7 +75,8 @@ fn explained(error: &io::Error) -> String {
         ("does not speak TLS", "write redis://"),
         (
             "NOAUTH",
-            "give its password: redis://:PASSWORD@HOST:PORT, --from-auth-file or --to-auth-file",
+            "give its password: redis://:PASSWORD@HOST:PORT, --from-auth-file or --to-auth-file. \
+             Name any other user than `default` as in redis://USER@HOST:PORT",
         ),
         ("WRONGPASS", "check its password; spaces before and after it count"),
         ("without any password", "it has none; leave the password out"),

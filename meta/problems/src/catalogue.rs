@@ -1094,10 +1094,13 @@ table! { (Severity, Effect, Remedy);
          give each a new one with `codis-admin user set`"
         "这些用户的密码均已失效，因为备份不含密码：{users}。请启动一个曾持有这些密码的代理，或用 \
          `codis-admin user set` 为每个用户设置新密码";
-    UserWithoutPassword { user } Note None None
-        "user {user} has no password, so only a client certificate can log in as it. `codis-admin user set` with \
-         --password-file gives it one"
-        "用户 {user} 没有密码，只能通过客户端证书登录。可用 `codis-admin user set` 加 --password-file 为其设置密码";
+    UsersWithoutPassword { users } Note None None
+        "these users have no password, so only a client certificate can log in as them: {users}. `codis-admin user \
+         set` with --password-file gives them one"
+        "这些用户没有密码，只能通过客户端证书登录：{users}。可用 `codis-admin user set` 加 --password-file 为其设置密码";
+    UsersOff { users } Note None None
+        "these users are off, so nobody can log in as them until they get the rule `on`: {users}"
+        "这些用户已停用，在获得规则 `on` 之前无人能以其身份登录：{users}";
     UsersDefinedTwice { users, proxies } Note None None
         "these users of the product replace those in the configuration of {proxies}: {users}. Remove their [[users]] \
          sections there, and session_auth for `default`"

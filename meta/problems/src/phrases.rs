@@ -96,7 +96,7 @@ table! { ();
     ServerSettingsSet { values } "settings of all servers: {values}" "所有服务器的设置：{values}";
     UserSet { user, rules } "user {user} is set: {rules}" "已设置用户 {user}：{rules}";
     UsersRemoved { users } "users are removed: {users}" "已移除用户：{users}";
-    UsersChanged { users } "users are changed: {users}" "已更改用户：{users}";
+    UsersChanged { users } "users are changed or removed: {users}" "已更改或移除用户：{users}";
     BackupsScheduled { url } "backups to {url} are scheduled" "已安排定期备份到 {url}";
     BackupsUnscheduled {} "no backups are scheduled any more" "已取消定期备份";
     BackupOrdered { url } "a backup to {url} is ordered" "已请求备份到 {url}";
@@ -174,7 +174,8 @@ table! { ();
         "将用户 {user} 的规则从 \"{old}\" 改为 \"{new}\"";
     StepUserPasswords { user } "change the passwords of user {user}" "更改用户 {user} 的密码";
     StepUserLimits { user, limits } "set the limits of user {user}: {limits}" "设置用户 {user} 的限额：{limits}";
-    StepRemoveUser { user } "remove the user {user}, and close its connections" "移除用户 {user}，并关闭其连接";
+    StepRemoveUser { user }
+        "remove the user {user}, and close its connections" "移除用户 {user}，并关闭其连接";
     StepAddRules { rules } "add placement rules for {rules}" "添加放置规则：{rules}";
     StepRemoveRules { rules } "remove the placement rules for {rules}" "移除放置规则：{rules}";
     StepOrderRules {} "change the order of the placement rules" "调整放置规则的顺序";

@@ -323,14 +323,18 @@ fn users_changed(pb::UsersChange { remove, edits }: &pb::UsersChange) -> Phrase 
     };
     match (&remove[..], &edits[..]) {
         ([], [one]) => phrase!(UserSet { user: one.name, rules: edit(one) }),
-        (_, []) => {
-            phrase!(UsersRemoved { users: listed(remove.iter().map(|it| it.escape_debug())) })
-        }
-        _ => {
-            let names = edits.iter().map(|it| &it.name).chain(remove);
-            phrase!(UsersChanged { users: listed(names.map(|it| it.escape_debug())) })
-        }
+        (_, []) => phrase!(UsersRemoved { users: some_users(remove.iter()) }),
+        _ => phrase!(UsersChanged {
+            users: some_users(edits.iter().map(|it| &it.name).chain(remove))
+        }),
     }
+}
+
+/// The first of these names.
+fn some_users<'a>(mut names: impl Iterator<Item = &'a String>) -> String {
+    const SHOWN_MAX: usize = 20;
+    let shown = listed(names.by_ref().take(SHOWN_MAX).map(|name| name.escape_debug()));
+    if names.next().is_some() { format!("{shown}, ...") } else { shown }
 }
 
 fn queued(it: &pb::SlotActionCreate) -> Phrase {

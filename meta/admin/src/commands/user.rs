@@ -89,6 +89,11 @@ fn unmarked(text: &str) -> Result<String, std::convert::Infallible> {
     Ok(text.trim_start_matches(RULE_MARK).to_owned())
 }
 
+fn is_like_rule(word: &str) -> bool {
+    word.starts_with(['~', '%', '&', '+', '-', '>', '<', '#', '!', '('])
+        || ["on", "off", "reset", "nopass"].contains(&word)
+}
+
 fn megabytes(text: &str) -> Result<u64, String> {
     bytes_of(text.parse().map_err(|_| "give a number, such as 20 or 0.5")?)
 }
@@ -124,6 +129,10 @@ impl Session {
                     .answer("codis.admin.v1.Users", &users, || output::users(&users));
             }
             UserCommand::Set { name, mut rules, password_file, remove_password_file } => {
+                if is_like_rule(&name) && users.users.iter().all(|user| user.name != name) {
+                    let said = "the name of the user is missing: it comes before the rules";
+                    return Err(Failure::Said(said.to_owned()));
+                }
                 let added = password_file.iter().map(|file| password_rule('>', file));
                 for rule in
                     added.chain(remove_password_file.iter().map(|it| password_rule('<', it)))
@@ -167,7 +176,7 @@ impl Session {
         Ok(all.all(|it| it.presence() == meta::Presence::Stopped || it.acked_epoch >= status.epoch))
     }
 
-    /// The users. It fails if the leader's release has none, and would ignore them in a declaration.
+    /// The users. It fails if the leader's release has none, and would ignore declared ones.
     pub(super) async fn users(&mut self) -> Result<api::Users, Failure> {
         match self.client.call(api::ListUsersRequest {}, Api::list_users).await {
             Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => {

@@ -13,8 +13,8 @@ use codis_proto::meta::v1::UserLimits;
 use codis_service::hex::hex;
 use sha2::{Digest, Sha256};
 
-/// A rule with the hash of its password, if it has one: `>secret` becomes `#2bb8...`. So no password
-/// is sent or stored. `None` if any other rule is not UTF-8.
+/// A rule with the hash of its password, if it has one: `>secret` becomes `#2bb8...`. So no
+/// password is sent or stored. `None` if any other rule is not UTF-8.
 #[must_use]
 pub fn hashed(rule: &[u8]) -> Option<String> {
     match rule.split_first() {

@@ -15,8 +15,8 @@ import {
 } from './harness.mjs';
 
 const [PASSWORD, VIEWER_PASSWORD] = ['for-operators', 'for-viewers'];
-const OTHER_VIEWS = ['Slots', 'Groups', 'Placement', 'Proxies', 'Members', 'Backups', 'Settings',
-  'History'];
+const OTHER_VIEWS = ['Slots', 'Groups', 'Placement', 'Proxies', 'Members', 'Users', 'Backups',
+  'Settings', 'History'];
 
 /** A folder that gets a screenshot after each step. */
 const SHOTS = process.env.CODIS_PAGE_SHOTS;
@@ -248,6 +248,25 @@ async function editRules({ page, proxy }) {
   assert.ok(await hasKeys(proxy));
 }
 
+async function editUser({ page, proxy }) {
+  const name = '<b>shop</b>';
+  const attempt = () => send(proxy.clients, `AUTH ${name} its-password`);
+  await go(page, 'Users');
+  await press(page, 'Add a user…');
+  await submit(page, 'Add a user', { Name: name, Rules: 'on ~* +get', 'New password': 'its-password' },
+    'Save');
+  assert.equal(await attempt(), '+OK');
+  const row = page.locator('#users tr', { hasText: name });
+  await press(row, 'Limit…');
+  await submit(page, `Limit the user ${name}`, { Connections: '7' }, 'Save');
+  await row.getByText(/^\d of 7$/).waitFor();
+  await keepsNobodyOut(page, 'users');
+  await press(row, 'Remove…');
+  await submit(page, `Remove the user ${name}`, {}, 'Remove');
+  assert.match(await attempt(), /^-WRONGPASS/);
+  await gone(row);
+}
+
 async function takeSuggestion({ page, proxy }) {
   const keys = Array.from({ length: 20 }, (_, key) => `jobs:${key}`).join(' ');
   const script = () => send(proxy.clients, `EVAL "return 1" 20 ${keys}`);
@@ -428,7 +447,8 @@ async function onlyRead({ browser, member }) {
   await press(page, 'English');
   await problem(page, EFFECT).waitFor();
   const reads = ['Show', 'Show server', 'Show group', 'Find', 'Suggest rules'];
-  const loaded = { Placement: '#rules', Backups: '#schedule', Settings: 'form' };
+  const loaded = { Placement: '#rules', Users: '#users td', Backups: '#schedule',
+    Settings: 'form' };
   for (const view of ['Overview', ...OTHER_VIEWS]) {
     await go(page, view);
     const main = page.locator(`main[data-key=${view.toLowerCase()}]`);
@@ -498,6 +518,7 @@ const STEPS = {
   'a key leads to its server, and to the INFO of that': findKey,
   'a placement rule is cancelled, added and removed': editRules,
   'a suggested rule lets a script run': takeSuggestion,
+  'a user is added, limited and removed': editUser,
   'a backup is made and scheduled': backUp,
   'a spare is added, wiped and removed': keepSpares,
   'a replica is synced from its problem, and gets another address': syncAndReaddress,

@@ -61,7 +61,7 @@ pub trait Operations: Send + Sync + 'static {
     /// The value of a setting on a server; `None` if it does not say.
     async fn setting(&self, addr: &str, name: &str) -> Option<String>;
 
-    /// Whether a server has a command, or a category that begins with `@`; `None` if it does not say.
+    /// Whether a server has a command, or a category such as `@json`; `None` if unknown.
     async fn knows(&self, addr: &str, name: &str) -> Option<bool>;
 
     /// Gives every server the stored settings now. After an error, the reconciler retries.

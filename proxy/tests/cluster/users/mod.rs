@@ -182,6 +182,7 @@ fn nothing_shows_a_password_and_a_restore_names_the_users_that_need_one() {
     let commands = ["history", "history --json", "user list --json", "status --json", "export"];
     let mut shown = Vec::from_iter(commands.map(|line| bed.admin.run(line)));
     shown.push(bed.admin.refused("user set shop (>secret)"));
+    shown.push(bed.admin.refused("user set >secret on"));
     let mistyped =
         file(&bed, "it", "users = [{ name = 'a', rules = '>secret', conections = 1 }]\n");
     shown.push(bed.admin.refused(&format!("apply -f {mistyped}")));

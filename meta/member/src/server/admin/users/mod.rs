@@ -115,13 +115,18 @@ pub(super) async fn change(
 
 /// What to know after a change of these users, which the proxies with these tokens lack.
 fn notes(data: &pb::State, names: &[String], behind: &[String]) -> Vec<Problem> {
-    let is_shut = |it: &pb::User| it.enabled && !it.no_password && it.password_hashes.is_empty();
-    let shut = names.iter().filter(|name| data.users.get(*name).is_some_and(is_shut));
+    let those = |is_one: fn(&pb::User) -> bool| {
+        let found = names.iter().filter(|name| data.users.get(*name).is_some_and(is_one));
+        Some(some_of(&Vec::from_iter(found.cloned()))).filter(|list| !list.is_empty())
+    };
+    let shut = those(|it| it.enabled && !it.no_password && it.password_hashes.is_empty());
+    let shut = shut.map(|users| problem!(UsersWithoutPassword { users }));
+    let off = those(|user| !user.enabled).map(|users| problem!(UsersOff { users }));
     let shown = |it: &pb::Proxy| format!("{} ({})", it.proxy_addr, it.token);
     let behind = Vec::from_iter(behind.iter().filter_map(|it| data.proxies.get(it)).map(shown));
     let behind =
         (!behind.is_empty()).then(|| problem!(UsersNotEverywhere { proxies: some_of(&behind) }));
-    shut.map(|user| problem!(UserWithoutPassword { user })).chain(behind).collect()
+    [shut, off, behind].into_iter().flatten().collect()
 }
 
 /// [`change`] for ACL SETUSER and ACL DELUSER.
@@ -233,7 +238,8 @@ fn refuse_surprises(
     change.edits.iter().find(is_surprise).map_or(Ok(()), |pb::UserEdit { name, .. }| {
         Err(format!(
             "so far the configuration of proxies defines user '{name}', and the product's user would \
-             replace it: give all its rules and its password, beginning with `reset`"
+             replace it: set all its rules and its password, beginning with `reset`, as in \
+             `codis-admin user set`"
         ))
     })
 }

@@ -1,6 +1,6 @@
 // The users of all proxies: their rules, limits and load.
 
-import { change } from './api.js';
+import { change, Refused } from './api.js';
 import { ask, changer, report } from './dialogs.js';
 import { h } from './dom.js';
 import { bytes, count, span, whole } from './format.js';
@@ -29,8 +29,11 @@ const polledUsers = polled('ListUsers');
 const editUser = async (name, edit) => report(t('User {0} is set.', name),
   await change('ChangeUsers', { change: { edits: [{ name, ...edit }] } }));
 
-/** @param {User} [user] A new one if it is missing. */
-function setUser(user) {
+/**
+ * @param {User[]} all
+ * @param {User} [user] A new one if it is missing.
+ */
+function setUser(all, user) {
   const isStored = Boolean(user?.rules.length);
   ask({
     title: user ? t('Change the user {0}', user.name) : t('Add a user'), action: t('Save'),
@@ -40,10 +43,17 @@ function setUser(user) {
         hint: isStored ? t('As in ACL SETUSER. They add to the present rules, unless the first is reset.')
           : t('As in ACL SETUSER.') },
       { name: 'password', label: t('New password'), type: 'password', autocomplete: 'new-password',
-        hint: isStored && t('Optional. Earlier passwords keep working, until the rule resetpass.') },
+        hint: isStored
+          && t('Optional. Earlier passwords keep working, until the rule resetpass.') },
     ],
-    run: ({ name, rules, password }) => editUser(user?.name ?? name.trim(),
-      { rules: [...rules.split(/\s+/).filter(Boolean), ...(password ? [`>${password}`] : [])] }),
+    run: ({ name, rules, password }) => {
+      // The rules and the password would be added to those of that user.
+      if (!user && all.some((one) => one.name === name.trim())) {
+        throw new Refused({ error: t('There is a user of this name already.') }, 0);
+      }
+      return editUser(user?.name ?? name.trim(),
+        { rules: [...rules.split(/\s+/).filter(Boolean), ...(password ? [`>${password}`] : [])] });
+    },
   });
 }
 
@@ -54,7 +64,8 @@ function limitUser({ name, limits }) {
     title: t('Limit the user {0}', name), action: t('Save'),
     text: t('Each limit holds for all proxies together. 0 means no limit.'),
     fields: [
-      { name: 'requests', label: t('Requests/s'), value: limits?.requests_per_second ?? 0, ...number },
+      { name: 'requests', label: t('Requests/s'), ...number,
+        value: limits?.requests_per_second ?? 0 },
       { name: 'megabytes', label: 'MB/s', step: 0.001, ...number,
         value: Number(((limits?.bytes_per_second ?? 0) / MEGABYTE).toFixed(3)) },
       { name: 'connections', label: t('Connections'), value: limits?.connections ?? 0, ...number },
@@ -97,7 +108,7 @@ function userRow(user) {
     ofLimit(bytes, usage.bytes_per_second, limits?.bytes_per_second),
     ofLimit(whole, usage.connections, limits?.connections),
     usage.held_us ? span(usage.held_us / 1e6) : '–', count(usage.refusals),
-    h('div', { class: 'buttons' }, changer({ onclick: () => setUser(user) }, t('Change…')),
+    h('div', { class: 'buttons' }, changer({ onclick: () => setUser([], user) }, t('Change…')),
       rules.length > 0 && changer({ onclick: () => limitUser(user) }, t('Limit…')),
       rules.length > 0 && name !== 'default'
         && changer({ onclick: () => removeUser(user) }, t('Remove…'))),
@@ -111,7 +122,8 @@ export function usersView(redraw) {
     t('Connections'), t('Held back'), t('Refusals'), ''];
   return [
     h('div', { class: 'row' }, h('h1', {}, t('Users')),
-      changer({ class: 'primary', onclick: () => setUser() }, t('Add a user…'))),
+      reply && changer({ class: 'primary', onclick: () => setUser(reply.users) },
+        t('Add a user…'))),
     trouble,
     h('section', { class: 'panel', id: 'users', 'data-key': 'users' },
       table(columns, (reply?.users ?? []).map(userRow), t('Loading…'))),
