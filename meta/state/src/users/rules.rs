@@ -14,6 +14,9 @@ const SECRET_SIGNS: [char; 4] = ['>', '<', '#', '!'];
 const GRANTS: [&str; 3] = ["+acl|setuser", "+acl|deluser", "+acl|log"];
 const REVOCATIONS: [&str; 4] = ["-acl", "-@admin", "-@dangerous", "-@slow"];
 
+/// It allows what `~*` allows, but Redis accepts further patterns after it.
+const READS_AND_WRITES_ALL: &str = "%RW~*";
+
 /// What is wrong with a rule, in Redis's words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "its text explains it")]
@@ -204,7 +207,7 @@ fn check_pattern(pattern: &str) -> Result<(), RuleFault> {
 /// Splits `%R~app:*` into whether it allows reads, whether it allows writes, and its pattern.
 #[must_use]
 pub fn key_pattern(rule: &str) -> Option<(bool, bool, &str)> {
-    let (access, pattern) = rule.split_once('~')?;
+    let (access, pattern) = rule.split_once('~').unwrap_or((rule, ""));
     match access.to_ascii_uppercase().as_str() {
         "" | "%RW" | "%WR" => Some((true, true, pattern)),
         "%R" => Some((true, false, pattern)),
@@ -219,6 +222,9 @@ fn add_key_pattern(keys: &mut Vec<String>, rule: &str) -> Result<(), RuleFault> 
     }
     let (reads, writes, pattern) = key_pattern(rule).ok_or(RuleFault::Syntax)?;
     check_pattern(pattern)?;
+    if *keys == [READS_AND_WRITES_ALL] {
+        return Ok(());
+    }
     let parsed = keys.iter().map(|known| key_pattern(known).unwrap_or_default());
     let known = parsed.enumerate().find(|(_, known)| known.2 == pattern);
     let (place, (did_read, did_write, _)) = known.unwrap_or((keys.len(), Default::default()));
@@ -228,7 +234,7 @@ fn add_key_pattern(keys: &mut Vec<String>, rule: &str) -> Result<(), RuleFault> 
         (false, _) => format!("%W~{pattern}"),
     };
     match keys.get_mut(place) {
-        _ if merged == "~*" => *keys = vec![merged],
+        _ if merged == "~*" => *keys = vec![READS_AND_WRITES_ALL.into()],
         Some(known) => *known = merged,
         None => keys.push(merged),
     }
@@ -290,7 +296,8 @@ mod tests {
             ("+config|get +configure -config", "off +configure -config"),
             ("+get allcommands -@Dangerous", "off +@all -@dangerous"),
             ("%r~A* %W~b %w~A* &x &x", "off ~A* %W~b &x"),
-            ("~a %R~* %W~*", "off ~*"),
+            ("~a %R~* %W~* ~b", "off %RW~*"),
+            ("%R", "off %R~"),
             ("+acl|setuser -@admin +@admin", "off +@admin"),
             ("+acl|log +acl|deluser +acl -acl|deluser +@all", "off +@all +acl|log"),
             ("(+get ~a) (%R~b +set ) nopass", "off nopass (~a +get) (%R~b +set)"),

@@ -37,7 +37,8 @@ fn rules(rng: &mut Rng) -> Vec<String> {
         1..4 => {
             let words =
                 [any(rng, "~a* %R~* &* ~*"), any(rng, "+@all +@read +@write"), any(rng, RULES)];
-            let selector = format!("({})", words.join(" "));
+            // A password is wrong here, and the hash of `>one)` would give another error.
+            let selector = format!("({})", words.join(" ").replace(['<', '>'], ""));
             if rng.bool() { vec![selector] } else { split_words(&selector) }
         }
         _ => vec![any(rng, RULES)],
