@@ -253,10 +253,13 @@ impl Core {
         let since_us = times.since_us + self.settings.silent_us;
         let was_heard = |other: BackendId| self.backends[other].times.heard_us > since_us;
         let Some(witness) = server.shared().find(is_witness) else { return false };
-        if server.connections().any(was_heard) && self.backends[witness].throttle.is_none() {
+        // A throttle stays until the next requests, so it says nothing about an idle server.
+        let is_idle = self.backends[witness].in_flight.is_empty();
+        let is_slow = self.backends[witness].throttle.is_some() && !is_idle;
+        if server.connections().any(was_heard) && !is_slow {
             return false;
         }
-        if self.backends[witness].in_flight.is_empty() {
+        if is_idle {
             self.ping(witness);
         }
         true
