@@ -601,6 +601,10 @@ table! { (Severity, Effect, Remedy);
     DurabilityOff {} Note DataLoss None
         "with migration_durability = none, moved keys are lost if their new master dies right after a move"
         "migration_durability = none 时，若新的主节点在迁移后立即宕机，迁入的键会丢失";
+    LimitsDropRequests { users } Note DataLoss None
+        "requests that wait for a user's limit never run if their client closes the connection, also writes. The \
+         clients of these users must read their replies: {users}"
+        "若客户端关闭连接，正在等待用户限额的请求（包括写入）将不会执行。这些用户的客户端必须读取回复：{users}";
     ScriptChecksOff { value } Note DataLoss None
         "with script_keys = {value}, a script that uses a key of another server gives wrong results without an error"
         "script_keys = {value} 时，使用其他服务器上的键的脚本会得到错误结果且不报错";
@@ -1111,6 +1115,11 @@ table! { (Severity, Effect, Remedy);
          reaches the leader. Stop one that cannot, and remove one that is gone with `codis-admin proxy remove`"
         "更改已保存，但 {proxies} 可能仍在使用原来的用户。每个代理连上领导者后就会获得更改。\
          请停止无法连上的代理，并用 `codis-admin proxy remove` 移除已不存在的代理";
+    UsersNotAtStopped { proxies } Note None ListProxies
+        "{proxies} has stopped with the former users. If it starts while there is no leader, it admits them until it \
+         reaches one. To prevent that, delete the file `topology` in its data_dir"
+        "{proxies} 已停止，其副本中仍是原来的用户。若它在没有领导者时启动，会在连上领导者之前一直接受这些用户。\
+         如需避免，请删除其 data_dir 中的 `topology` 文件";
     ProxyLeaving { proxy } Note Unknown ListProxies
         "proxy {proxy} may still run: it is being shut out of every server, and is listed as leaving until then"
         "代理 {proxy} 可能仍在运行：正在让所有服务器拒绝它，在此之前它显示为正在退出";

@@ -69,6 +69,7 @@ impl Missing {
 }
 
 /// The commands that create the users of a backup which are not among the `present` ones.
+/// They leave a user alone that exists after all.
 pub(super) fn user_commands(layout: &Layout, present: &[api::User]) -> Vec<String> {
     let is_present =
         |name: &String| present.iter().any(|it| it.name == *name && !it.rules.is_empty());
@@ -77,16 +78,17 @@ pub(super) fn user_commands(layout: &Layout, present: &[api::User]) -> Vec<Strin
         let (name, rules) = (shell::word(name), user.rules.iter().map(|rule| shell::word(rule)));
         let password = if user.needs_password { " --password-file FILE" } else { "" };
         let rules = Vec::from_iter(rules).join(" ");
-        lines.push(format!("codis-admin user set {name} reset {rules}{password}"));
+        let mut line = format!("codis-admin user set {name} reset {rules}{password} --new");
         let (requests, bytes, connections) =
             (user.requests_per_second, user.bytes_per_second, user.connections);
         if (requests, bytes, connections) != (0, 0, 0) {
-            lines.push(format!(
-                "codis-admin user limit {name} --requests-per-second {requests} --mb-per-second {} \
-                 --connections {connections}",
+            line += &format!(
+                " && codis-admin user limit {name} --requests-per-second {requests} \
+                 --mb-per-second {} --connections {connections}",
                 megabytes(bytes)
-            ));
+            );
         }
+        lines.push(line);
     }
     lines
 }

@@ -44,6 +44,9 @@ pub(crate) enum UserCommand {
         /// Remove the password in this file
         #[arg(long, value_name = "FILE")]
         remove_password_file: Vec<PathBuf>,
+        /// Fail if the user exists
+        #[arg(long)]
+        new: bool,
     },
     /// Limit what a user may use of all proxies together; 0 ends a limit
     #[command(
@@ -128,7 +131,10 @@ impl Session {
                     .output
                     .answer("codis.admin.v1.Users", &users, || output::users(&users));
             }
-            UserCommand::Set { name, mut rules, password_file, remove_password_file } => {
+            UserCommand::Set { name, mut rules, password_file, remove_password_file, new } => {
+                if new && users.users.iter().any(|it| it.name == name && !it.rules.is_empty()) {
+                    return Err(Failure::Said(format!("user {name:?} exists, and stays as it is")));
+                }
                 if is_like_rule(&name) && users.users.iter().all(|user| user.name != name) {
                     let said = "the name of the user is missing: it comes before the rules";
                     return Err(Failure::Said(said.to_owned()));

@@ -121,7 +121,7 @@ impl Plan {
         for (what, commands) in [
             ("placement rules", &self.rules),
             ("settings", &self.settings),
-            ("users and their passwords; skip those that exist", &self.users),
+            ("users and their passwords", &self.users),
         ] {
             if !commands.is_empty() {
                 lines.push(format!("left out: the backup's {what}. These commands restore them:"));

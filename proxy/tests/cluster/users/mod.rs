@@ -4,6 +4,7 @@ mod limits;
 mod rules;
 
 use crate::bed::{Bed, json};
+use codis_proto::meta::v1 as pb;
 use codis_testbed::{Client, Proxy, Relay, Value, eventually};
 use serde_json::Value as Json;
 use std::fs;
@@ -98,6 +99,14 @@ fn a_change_names_a_proxy_that_lacks_it_and_a_new_one_admits_nobody() {
     assert!(said.contains(&proxy.address()), "{said}");
     proxy.process().thaw();
     eventually("it has the change", || !lets_in(proxy, "shop secret"));
+
+    let address = proxy.address();
+    proxy.process().terminate();
+    let is_stopped = |it: &pb::Proxy| it.presence() == pb::Presence::Stopped;
+    eventually("it has stopped", || bed.state().proxies.values().all(is_stopped));
+    let ran = bed.admin.try_run("user set shop on >secret +ping --new");
+    assert!(ran.code == Some(0) && (ran.out + &ran.err).contains(&address));
+    assert!(bed.admin.refused("user set shop reset --new").contains("exists"));
 }
 
 #[test]

@@ -126,7 +126,11 @@ fn notes(data: &pb::State, names: &[String], behind: &[String]) -> Vec<Problem> 
     let behind = Vec::from_iter(behind.iter().filter_map(|it| data.proxies.get(it)).map(shown));
     let behind =
         (!behind.is_empty()).then(|| problem!(UsersNotEverywhere { proxies: some_of(&behind) }));
-    [shut, off, behind].into_iter().flatten().collect()
+    let stopped = data.proxies.values().filter(|it| it.presence() == pb::Presence::Stopped);
+    let stopped = Vec::from_iter(stopped.map(shown));
+    let stopped =
+        (!stopped.is_empty()).then(|| problem!(UsersNotAtStopped { proxies: some_of(&stopped) }));
+    [shut, off, stopped, behind].into_iter().flatten().collect()
 }
 
 /// [`change`] for ACL SETUSER and ACL DELUSER.
