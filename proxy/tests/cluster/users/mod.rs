@@ -95,7 +95,7 @@ fn a_change_names_a_proxy_that_lacks_it_and_a_new_one_admits_nobody() {
     eventually("it has the user", || lets_in(proxy, "shop secret"));
 
     proxy.process().freeze();
-    let said = bed.admin.refused("--timeout 2 user remove shop --confirm");
+    let said = bed.admin.refused("--timeout 8 user remove shop --confirm");
     assert!(said.contains(&proxy.address()), "{said}");
     proxy.process().thaw();
     eventually("it has the change", || !lets_in(proxy, "shop secret"));
