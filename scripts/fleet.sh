@@ -9,6 +9,7 @@
 #   NAMES     if set, only the moves of each seed's host names
 #   PRESSURE  if set, only each seed's stall, slow pipeline or full disk
 #   MACHINES  if set, only the product whose machines and zones die
+#   STANDBY   if set, only the primary and its standby
 set -euo pipefail
 [ -z "${OF:-}" ] || OF=$(realpath "$OF")
 cd "$(dirname "$0")/.."
@@ -29,4 +30,5 @@ cargo build --locked --workspace "${build[@]}"
 [ -z "${SEED:-}" ] || : "${SEEDS:=1}"
 exec "$target/debug/codis-fleet" --programs "${OF:-$target/debug}" --logs "$target/fleet" \
     --seed "${SEED:-0}" --seeds "${SEEDS:-100}" --jobs "${JOBS:-$((2 * $(nproc)))}" \
-    ${NAMES:+--only-names} ${PRESSURE:+--only-pressure} ${MACHINES:+--only-machines}
+    ${NAMES:+--only-names} ${PRESSURE:+--only-pressure} ${MACHINES:+--only-machines} \
+    ${STANDBY:+--only-standby}

@@ -436,6 +436,26 @@ tests:
               description: >-
                 These are requests that no server answered. /healthz of the proxy names servers that are down.
               runbook_url: docs/operating/troubleshooting.md#a-proxy-cannot-reach-a-server
+  - name: CodisStandbyLags, and CodisStandbyProblem while the lag is unknown
+    interval: 30s
+    input_series:
+      - *member
+      - *proxy
+      - {series: 'codis_meta_standby_lag_seconds{instance="m1"}', values: '1+0x10 31+30x60'}
+      - {series: 'codis_meta_standby_problems{instance="m1"}', values: '0+0x10 1+0x60'}
+      - {series: 'codis_meta_standby_problems{instance="m2"}', values: '0+0x20 1+0x50'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="CodisStandbyLags"}', value: 1}
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="CodisStandbyLags"}', value: 1}
+          - {labels: '{alertname="CodisStandbyProblem"}', value: 1}
   - name: CodisBackupOverdue and CodisBackupLags
     interval: 30s
     input_series:

@@ -45,6 +45,8 @@ packages! {
     link "codis.link.v1";
     /// Package `codis.member.v1`: the service that members offer each other.
     member "codis.member.v1";
+    /// Package `codis.standby.v1`: the link between a primary and its standby.
+    standby "codis.standby.v1";
     /// Package `codis.admin.v1`: the operator's calls.
     admin "codis.admin.v1";
     /// Package `codis.problem.v1`: what operators are told, as codes with arguments.

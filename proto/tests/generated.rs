@@ -9,13 +9,14 @@ use std::path::Path;
 use std::{env, fs};
 
 /// Every file that is compiled; they find each other from this crate's root.
-const FILES: [&str; 7] = [
+const FILES: [&str; 8] = [
     "codis/problem/v1/problem.proto",
     "codis/meta/v1/topology.proto",
     "codis/meta/v1/state.proto",
     "codis/meta/v1/command.proto",
     "codis/link/v1/link.proto",
     "codis/member/v1/member.proto",
+    "codis/standby/v1/standby.proto",
     "codis/admin/v1/admin.proto",
 ];
 

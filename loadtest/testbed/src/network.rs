@@ -36,6 +36,7 @@ impl Network {
         reason = "a default value would set up interfaces in silence"
     )]
     pub fn new() -> Self {
+        ip("link set lo up");
         ip("link add codis0 type bridge");
         ip(&format!("addr add {}/24 dev codis0", Self::ADDRESS));
         ip("link set codis0 up");

@@ -3,10 +3,13 @@
 use parking_lot::Mutex;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// How many reads may be on their way in one direction of a distant relay.
+const IN_FLIGHT_MAX: usize = 1024;
 
 /// Sits between a client and a server on this machine. All settings can be changed at any time, and
 /// apply to existing and new connections.
@@ -19,6 +22,8 @@ pub struct Relay {
 #[derive(Debug, Default)]
 struct Shared {
     upstream: Mutex<String>,
+    /// How long bytes are on their way. Unlike `delay_us`, that does not limit their rate.
+    latency: Duration,
     /// The maximum number of bytes that are forwarded at a time; 0 for no limit.
     piece_bytes: AtomicUsize,
     /// The delay before each piece.
@@ -41,11 +46,21 @@ impl Relay {
     /// No port is available.
     #[must_use]
     pub fn to(upstream: &str) -> Self {
+        Self::distant(upstream, Duration::ZERO)
+    }
+
+    /// The same with this time for a round trip.
+    ///
+    /// # Panics
+    /// No port is available.
+    #[must_use]
+    pub fn distant(upstream: &str, round_trip: Duration) -> Self {
         let listener =
             TcpListener::bind(("127.0.0.1", crate::free_port())).expect("the port is free");
         let port = listener.local_addr().expect("it is bound").port();
         let shared = Arc::new(Shared {
             upstream: Mutex::new(upstream.to_owned()),
+            latency: round_trip / 2,
             reply_bytes_left: AtomicU64::new(u64::MAX),
             ..Shared::default()
         });
@@ -155,6 +170,9 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
         else {
             continue;
         };
+        if !shared.latency.is_zero() {
+            [&a, &b].into_iter().for_each(|stream| drop(stream.set_nodelay(true)));
+        }
         shared.connections.lock().extend([a, b]);
         let (up, down) = (Arc::clone(shared), Arc::clone(shared));
         thread::spawn(move || pump(client, server, &up, false));
@@ -162,12 +180,32 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
     }
 }
 
+/// What arrives on a connection, each read after this latency.
+fn reads(mut from: TcpStream, latency: Duration) -> Box<dyn Iterator<Item = Vec<u8>>> {
+    let mut buffer = vec![0; 64 << 10];
+    let read =
+        move || from.read(&mut buffer).ok().filter(|it| *it > 0).map(|it| buffer[..it].to_vec());
+    let mut reads = std::iter::from_fn(read);
+    if latency.is_zero() {
+        return Box::new(reads);
+    }
+    let (sender, receiver) = mpsc::sync_channel(IN_FLIGHT_MAX);
+    thread::spawn(move || {
+        reads.try_for_each(|bytes| sender.send((Instant::now() + latency, bytes)))
+    });
+    Box::new(receiver.into_iter().map(|(due, bytes): (Instant, _)| {
+        thread::sleep(due.saturating_duration_since(Instant::now()));
+        bytes
+    }))
+}
+
 /// Forwards bytes until either side closes.
-fn pump(mut from: TcpStream, mut to: TcpStream, shared: &Shared, replies: bool) {
-    let mut buffer = [0; 64 << 10];
-    while let Ok(count @ 1..) = from.read(&mut buffer) {
+fn pump(from: TcpStream, mut to: TcpStream, shared: &Shared, replies: bool) {
+    let Ok(reader) = from.try_clone() else { return };
+    for bytes in reads(reader, shared.latency) {
+        let count = bytes.len();
         let allowed = if replies { shared.allowed_reply_bytes(count) } else { count };
-        let passed = pass_on(&buffer[..allowed], &mut to, shared);
+        let passed = pass_on(&bytes[..allowed], &mut to, shared);
         if !passed || allowed < count {
             let _ = from.shutdown(Shutdown::Both);
             let _ = to.shutdown(Shutdown::Both);

@@ -3,7 +3,7 @@
 use crate::commands::{
     Apply, BackupCommand, ConfigCommand, Create, GroupCommand, Import, KeysCommand, LossCommand,
     MetaCommand, PlacementCommand, ProxyCommand, RiskCommand, Scale, SentinelCommand, SlotsCommand,
-    SpareCommand, UserCommand, Verify,
+    SpareCommand, StandbyCommand, UserCommand, Verify,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -158,6 +158,9 @@ pub(crate) enum Command {
         after_help = "Example:\n  codis-admin backup list --from file:///backups"
     )]
     Backup(Box<BackupCommand>),
+    /// A standby in a second data centre
+    #[command(subcommand, after_help = "Example:\n  codis-admin standby status")]
+    Standby(StandbyCommand),
     /// The members of the metadata group, and backups of the topology
     #[command(subcommand, after_help = "Example:\n  codis-admin meta status")]
     Meta(MetaCommand),

@@ -75,8 +75,11 @@ fn names(config: &MetaConfig, found: &mut Vec<Fault>) {
         let what = "has a control character, which no call can carry; choose another password";
         found.push(Fault::new("product_auth", what));
     }
-    let others =
-        [("product_auth_also", &config.product_auth_also), ("viewer_auth", &config.viewer_auth)];
+    let others = [
+        ("product_auth_also", &config.product_auth_also),
+        ("viewer_auth", &config.viewer_auth),
+        ("standby_auth", &config.standby_auth),
+    ];
     for (key, _) in others.iter().filter(|(_, password)| !fits_header(password.expose())) {
         found.push(Fault::new(key, "has a control character; choose another password"));
     }

@@ -87,6 +87,16 @@ settings! {
         /// must use the certificate above.
         (Restart) tls_ca: String = String::new();
 
+        /// The password of the link between a primary and its standby, the same at both. If empty,
+        /// it is product_auth.
+        (Restart) standby_auth: Secret = Secret::default();
+        /// The CA that signed the certificates of the other site's members, a PEM file. If empty,
+        /// they are verified as this group's members are.
+        (Restart) standby_tls_ca: String = String::new();
+        /// The port on which the leader of a standby is the master of its servers, at the host of
+        /// admin_addr. 0 for any free one.
+        (Restart) standby_port: u32 = 0, in 0..=65535;
+
         /// Whether to use TLS for connections to the Redis servers and the sentinels. A member
         /// inside a proxy takes this key and the ones below from the proxy's configuration.
         (Restart) backend_tls: bool = false;

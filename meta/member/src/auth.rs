@@ -66,6 +66,13 @@ impl Token {
         header.and_then(|header| header.strip_prefix(SCHEME)).unwrap_or_default()
     }
 
+    /// Adds it to the metadata of a call.
+    pub(crate) fn add_to(&self, metadata: &mut tonic::metadata::MetadataMap) {
+        if let Some(header) = &self.header {
+            metadata.insert(KEY, header.clone());
+        }
+    }
+
     /// The server-side check for this token.
     #[must_use]
     pub fn guard(&self) -> Guard {
@@ -81,9 +88,7 @@ impl fmt::Debug for Token {
 
 impl Interceptor for Token {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(header) = &self.header {
-            request.metadata_mut().insert(KEY, header.clone());
-        }
+        self.add_to(request.metadata_mut());
         Ok(request)
     }
 }

@@ -989,6 +989,61 @@ table! { (Severity, Effect, Remedy);
         "{url} 由当时的 leader 成员在其所在机器上写入：\
          请在所有成员上挂载同一个文件系统";
 
+    // A primary and its standby.
+    StandbyDisconnected { reason } Risk None None
+        "the standby gets no writes from the primary: {reason}"
+        "备用站点没有收到主站点的写入：{reason}";
+    StandbyLags { seconds, reason } Risk None None
+        "the standby is {seconds} s behind the primary: {reason}"
+        "备用站点落后主站点 {seconds} 秒：{reason}";
+    StandbyWithoutCopy { reason } Risk None None
+        "the standby has no complete copy yet, so it cannot take over: {reason}"
+        "备用站点尚无完整副本，因此无法接管：{reason}";
+    StandbyNeedsServer { group } Risk None None
+        "group {group} of the primary has no server at the standby, which stops following when that group has slots. \
+         Add servers there with `codis-admin spare add`"
+        "主站点的组 {group} 在备用站点没有服务器；该组一旦拥有槽位，备用站点就会停止跟随。请在备用站点用 \
+         `codis-admin spare add` 添加服务器";
+    StandbyServerUnfit { server, group, reason } Risk None CheckServer
+        "{server} of group {group} cannot have a copy of the primary: {reason}"
+        "组 {group} 的 {server} 无法持有主站点的副本：{reason}";
+    StandbyServerSmall { server, group, used, max } Risk None CheckServer
+        "{server} of group {group} would evict keys or refuse writes after a promotion: it uses {used} bytes, and its \
+         maxmemory is {max}. Raise it"
+        "组 {group} 的 {server} 在提升后会淘汰键或拒绝写入：它使用了 {used} 字节，而 maxmemory 为 {max}。请调高该值";
+    StandbyIncomplete { groups, member } Risk Errors None
+        "no server of these groups has the standby's newest moment, so it cannot take over: {groups}. They \
+         can get it from the primary, or from member {member}, which has received it"
+        "这些组中没有服务器持有备用站点的最新时刻，因此它无法接管：{groups}。它们可以从主站点或收到该时刻的成员 {member} 获得它";
+    StandbyBackupsPaused { url } Risk None ListBackups
+        "a standby makes no backups, so none reaches {url}. Schedule them at the primary, and end this schedule"
+        "备用站点不做备份，因此没有备份写入 {url}。请在主站点安排备份，并取消此处的安排";
+    SwitchoverWaits { reason } Outage WriteErrors None
+        "the switchover is not over here, and perhaps neither site takes writes: {reason}. If the other site is gone, \
+         run `codis-admin standby promote --force`"
+        "站点切换尚未结束，两个站点可能都不接受写入：{reason}。若另一站点已不存在，请运行 \
+         `codis-admin standby promote --force`";
+    StandbyPromotionWaits { reason } Outage WriteErrors None
+        "the promotion of the standby is not over: {reason}"
+        "备用站点的提升尚未结束：{reason}";
+    PrimaryDeposed { addresses, time } Outage WriteErrors None
+        "this product refuses writes, because its standby at {addresses} was promoted by force, with the data of \
+         {time}. Save the later writes that you need. Then `codis-admin standby follow` discards them, and copies the \
+         new primary"
+        "此产品拒绝写入，因为位于 {addresses} 的备用站点已被强制提升，其数据截至 {time}。请先保存所需的后续写入，\
+         再用 `codis-admin standby follow` 丢弃它们并复制新的主站点";
+    PrimaryDeposedWithoutMoment { addresses } Outage WriteErrors None
+        "this product refuses writes, because the one at {addresses} was promoted by force, without a complete copy. \
+         So this one may have the only copy of some keys. `codis-admin standby promote --force` makes it the primary \
+         again, and `codis-admin standby follow` discards its data"
+        "此产品拒绝写入，因为位于 {addresses} 的产品在没有完整副本的情况下被强制提升。某些键可能只存在于此产品中。\
+         `codis-admin standby promote --force` 可使它重新成为主站点；`codis-admin standby follow` 则会丢弃它的数据";
+    TwoPrimaries { addresses } Outage DataLoss None
+        "this product and the one at {addresses} were both promoted, and both take writes. Run `codis-admin standby \
+         follow` at the one whose writes can be discarded"
+        "此产品与位于 {addresses} 的产品都已被提升，且都在接受写入。请在可以丢弃写入的一方运行 `codis-admin standby \
+         follow`";
+
     // Replies to calls about slots.
     DefaultRulesRemoved {} Note None ListPlacement
         "the servers already have keys, stored in the slots of their names. So the default placement rules of new \

@@ -102,6 +102,23 @@ table! { ();
     BackupOrdered { url } "a backup to {url} is ordered" "已请求备份到 {url}";
     BackupMade { url } "a backup to {url} is complete" "到 {url} 的备份已完成";
     BackupNotMade { url, reason } "a backup to {url} has failed: {reason}" "到 {url} 的备份失败：{reason}";
+    PrimaryFollowed { addresses }
+        "the product follows the primary at {addresses}" "产品开始跟随位于 {addresses} 的主站点";
+    StandbyAccepted { addresses }
+        "the product at {addresses} is the standby" "位于 {addresses} 的产品成为备用站点";
+    StandbyForgotten {} "the product has no standby any more" "产品不再有备用站点";
+    PeerHeard {} "the other site reports a new role or new members" "另一站点报告了新的角色或成员";
+    GroupMirrored { group } "group {group} of the primary gets servers" "主站点的组 {group} 已分配到服务器";
+    MomentReleased {} "the servers get the next moment of the primary" "服务器获得主站点的下一个时刻";
+    MomentReached {} "the layout of the primary takes effect" "主站点的布局已生效";
+    ReadsServed { servers } "the standby's reads go to {servers}" "备用站点的读请求发往 {servers}";
+    CommandsSkipped { server } "{server} has skipped commands of the primary" "{server} 跳过了主站点的命令";
+    CopiedAgain { server } "{server} is empty, and is copied again" "{server} 已清空，将重新复制";
+    SwitchoverBegun {} "writes stop for a switchover" "写入因站点切换而停止";
+    SwitchoverAborted { reason } "the switchover is rolled back: {reason}" "站点切换已回滚：{reason}";
+    PrimaryYielded {} "the product becomes the standby" "产品转为备用站点";
+    StandbyPromoting {} "the standby is being promoted" "正在提升备用站点";
+    StandbyPromoted {} "the product is the primary" "产品已成为主站点";
     GoalSet {} "the product begins to take a new shape" "产品开始调整为新的形态";
     GoalCancelled {} "the change of shape is cancelled" "形态变更已取消";
     GoalReached {} "the product has its declared shape" "产品已达到声明的形态";

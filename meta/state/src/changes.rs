@@ -6,9 +6,9 @@ use super::placement::shown;
 use super::refusal::Refusal;
 use super::text::ranges;
 use super::{
-    actions, backups, barrier, goal, groups, hours, identity, losses, members, placement_rules,
-    product, promotion, proxies, recovery, restore, risks, sentinels, server_settings, settings,
-    slots, spares, sweeps, sync, users, version,
+    actions, backups, barrier, goal, groups, hours, identity, losses, members, pairing,
+    placement_rules, product, promotion, proxies, recovery, restore, risks, sentinels,
+    server_settings, settings, slots, spares, sweeps, sync, users, version,
 };
 use codis_problems::{Phrase, phrase};
 use codis_proto::meta::v1 as pb;
@@ -17,6 +17,7 @@ use pb::command::Change;
 
 /// Makes the change. Returns the id of the proxy that registered, or else 0.
 pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u64, Refusal> {
+    pairing::refuse_unless_primary(data, change)?;
     match change {
         Change::ProxyRegister(change) => return proxies::register(data, change),
         Change::ProductCreate(change) => product::create(data, change),
@@ -87,6 +88,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::SlotsRecover(change) => recovery::recover(data, change),
         Change::RiskAcknowledge(change) => risks::acknowledge(data, change),
         Change::UsersChange(change) => users::change(data, change),
+        Change::PairingChange(change) => pairing::change(data, change),
         Change::Flush(_) => version::need(data, version::V5, "flushes cannot be recorded"),
     }?;
     Ok(0)
@@ -292,6 +294,7 @@ pub fn describe(change: &Change) -> Phrase {
         }
         Change::UsersChange(it) => users_changed(it),
         Change::Flush(it) => flushed(it),
+        Change::PairingChange(it) => paired(it),
         Change::MemberStarted(it) => phrase!(MemberStarted { member: it.id }),
         Change::MemberChange(it) => match it.address.as_str() {
             "" => phrase!(MemberRemoved { member: it.id }),
@@ -300,6 +303,33 @@ pub fn describe(change: &Change) -> Phrase {
         Change::HourPassed(it) => phrase!(HoursPassed { hours: it.hours }),
         Change::VersionRaise(_) => phrase!(VersionRaised {}),
         Change::StateRestore(_) => phrase!(BackupRestored {}),
+    }
+}
+
+fn paired(change: &pb::PairingChange) -> Phrase {
+    use pb::pairing_change::Step;
+    let place = |peer: &pb::Peer| listed(&peer.addresses);
+    match &change.step {
+        Some(Step::Follow(it)) => {
+            phrase!(PrimaryFollowed { addresses: it.peer.as_ref().map(place).unwrap_or_default() })
+        }
+        Some(Step::Accept(peer)) => phrase!(StandbyAccepted { addresses: place(peer) }),
+        Some(Step::Forget(_)) => phrase!(StandbyForgotten {}),
+        Some(Step::Heard(_)) | None => phrase!(PeerHeard {}),
+        Some(Step::Staff(it)) => phrase!(GroupMirrored { group: it.group }),
+        Some(Step::Release(it)) if it.is_last => phrase!(StandbyPromoting {}),
+        Some(Step::Release(_)) => phrase!(MomentReleased {}),
+        Some(Step::Serve(it)) if it.runs.is_empty() => phrase!(MomentReached {}),
+        Some(Step::Serve(it)) => phrase!(ReadsServed { servers: listed(it.runs.keys()) }),
+        Some(Step::Incomplete(it)) if it.is_incomplete => {
+            phrase!(CommandsSkipped { server: it.address })
+        }
+        Some(Step::Incomplete(it)) => phrase!(CopiedAgain { server: it.address }),
+        Some(Step::BeginYield(_)) => phrase!(SwitchoverBegun {}),
+        Some(Step::AbortYield(reason)) => phrase!(SwitchoverAborted { reason }),
+        Some(Step::EndYield(_)) => phrase!(PrimaryYielded {}),
+        Some(Step::Promote(_)) => phrase!(StandbyPromoting {}),
+        Some(Step::Promoted(_)) => phrase!(StandbyPromoted {}),
     }
 }
 

@@ -28,6 +28,7 @@ pub fn check(data: &pb::State) -> Result<(), String> {
     check_proxies(data)?;
     placement_rules::check(data)?;
     spares::check(data)?;
+    super::pairing::check(data)?;
     check_losses(data)?;
     ensure(super::recovery::is_sound(data), || "its slots in doubt".into())?;
     check_sentinels(data)?;

@@ -30,6 +30,7 @@ pub mod losses;
 mod members;
 mod old_versions;
 pub mod own_replicas;
+pub mod pairing;
 pub mod placement;
 pub mod placement_rules;
 mod product;

@@ -195,6 +195,16 @@ fn cancel(data: &mut pb::State, mut placement: pb::Placement) -> Result<(), Refu
     Ok(())
 }
 
+/// The placement as it would be if a change that is under way were cancelled, without receipts.
+pub(super) fn as_if_cancelled(data: &pb::State) -> pb::Placement {
+    let mut placement = pb::Placement { receipts: Vec::new(), ..of(data) };
+    let change = placement.change.take();
+    if let Some(change) = change.filter(|it| !matches!(it.phase, Some(Phase::Pending(_)))) {
+        note_leftovers(data, &mut placement, change.rules);
+    }
+    placement
+}
+
 /// Records that every group with slots may have keys in the places of the rules `past`.
 fn note_leftovers(data: &pb::State, placement: &mut pb::Placement, past: Vec<pb::PlacementRule>) {
     placement.past = past;

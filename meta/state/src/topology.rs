@@ -5,7 +5,9 @@ use pb::slot_action::Phase;
 use std::collections::BTreeSet;
 
 use super::settings::{self, Setting};
-use super::{old_versions, own_replicas, placement_rules, promotion, recovery, users, version};
+use super::{
+    old_versions, own_replicas, pairing, placement_rules, promotion, recovery, users, version,
+};
 
 /// The topology of `data`, at its epoch.
 #[must_use]
@@ -22,9 +24,21 @@ pub fn of(data: &pb::State) -> pb::Topology {
     for number in recovery::in_doubt(data) {
         slots[*number as usize] = slot(&pb::Slot::default(), &promoting, parked);
     }
+    let mut groups: Vec<_> = data.groups.values().filter_map(|one| group(data, one)).collect();
+    if let Some(pairing) = data.pairing.as_ref().filter(|_| pairing::is_standby(data)) {
+        groups = groups.into_iter().map(|group| of_standby(pairing, group)).collect();
+        let is_changing = pairing::is_changing(data);
+        for (number, one) in slots.iter_mut().enumerate() {
+            // Until the first moment, the servers have other data than the primary.
+            if pairing.runs.is_empty() {
+                *one = slot(&pb::Slot::default(), &promoting, false);
+            }
+            one.locked |= one.to != 0 && is_changing(number);
+        }
+    }
     pb::Topology {
         epoch: data.epoch,
-        groups: data.groups.values().filter_map(|one| group(data, one)).collect(),
+        groups,
         slots,
         moves: old_versions::v1::move_rules(data),
         removals: data.removals,
@@ -50,6 +64,7 @@ fn rules(data: &pb::State) -> pb::ProxyRules {
         manual_failover: leaves_it && data.sentinels.is_empty(),
         maint_notifications: settings::flag(data, Setting::MaintNotifications),
         checks_functions: data.version >= version::V5,
+        access: pairing::access(data).into(),
     }
 }
 
@@ -80,6 +95,15 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
         own_replicas: own_replicas::of(group).filter(|_| write_acks > 0),
         failing_over: data.version >= version::V5 && promotion::parks(group) && is_failover,
     })
+}
+
+/// A standby's group has one server for proxies, which is a replica of the leader.
+fn of_standby(pairing: &pb::Pairing, group: pb::TopologyGroup) -> pb::TopologyGroup {
+    /// No process has this run id, and an empty one would stand for any.
+    const NOBODY: &str = "none";
+    let pb::TopologyGroup { id, master, has_replicas, failover_epoch, .. } = group;
+    let run_id = pairing.runs.get(&id).map_or(NOBODY, String::as_str).to_owned();
+    pb::TopologyGroup { id, master, has_replicas, failover_epoch, run_id, ..Default::default() }
 }
 
 /// A replica that is being filled, or could not be, has old data or none.

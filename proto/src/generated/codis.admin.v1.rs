@@ -115,6 +115,9 @@ pub struct Status {
     /// Not set before slots are assigned, and by leaders before release 0.5.
     #[prost(message, optional, tag = "20")]
     pub survival: ::core::option::Option<Survival>,
+    /// Not set unless the product is a standby, or has one.
+    #[prost(message, optional, tag = "21")]
+    pub standby: ::core::option::Option<StandbyStatus>,
 }
 /// The losses after which all slots accept writes again without an operator, and the metadata group
 /// has a majority.
@@ -1619,6 +1622,85 @@ pub struct CancelSlotsRequest {
     #[prost(uint32, tag = "3")]
     pub end: u32,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetStandbyRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StandbyStatus {
+    /// Not set unless the product is a standby, or has one.
+    #[prost(message, optional, tag = "1")]
+    pub peer: ::core::option::Option<super::super::meta::v1::Peer>,
+    #[prost(enumeration = "super::super::meta::v1::pairing::Phase", tag = "2")]
+    pub phase: i32,
+    /// Whether writes flow from the primary to the standby.
+    #[prost(bool, tag = "3")]
+    pub connected: bool,
+    /// The moment that the standby's servers have, by the primary's clock; 0 if none is known.
+    #[prost(uint64, tag = "4")]
+    pub moment_unix_ms: u64,
+    /// How far that moment is behind the primary. Not set if that is unknown.
+    #[prost(uint64, optional, tag = "5")]
+    pub lag_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub lag_bytes: ::core::option::Option<u64>,
+    /// At a standby: the groups whose snapshots are on their way, and how much of them has arrived.
+    #[prost(uint32, repeated, tag = "7")]
+    pub copying: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint64, tag = "8")]
+    pub copied_bytes: u64,
+    /// The moment of the last promotion, or of the one that is under way; 0 if there is none.
+    #[prost(uint64, tag = "9")]
+    pub promoted_unix_ms: u64,
+    #[prost(message, repeated, tag = "10")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    /// The product has yielded in a switchover, which is not over yet.
+    #[prost(bool, tag = "11")]
+    pub hands_over: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeStandbyRequest {
+    #[prost(message, optional, tag = "1")]
+    pub call: ::core::option::Option<Call>,
+    /// Only checks the request.
+    #[prost(bool, tag = "6")]
+    pub dry_run: bool,
+    #[prost(oneof = "change_standby_request::What", tags = "2, 3, 4, 5")]
+    pub what: ::core::option::Option<change_standby_request::What>,
+}
+/// Nested message and enum types in `ChangeStandbyRequest`.
+pub mod change_standby_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Empty {}
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Follow {
+        /// Addresses of the primary's members.
+        #[prost(string, repeated, tag = "1")]
+        pub primary: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        /// As in Pairing.
+        #[prost(string, repeated, tag = "2")]
+        pub advertised: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        /// The servers whose keys may be deleted.
+        #[prost(string, repeated, tag = "3")]
+        pub wipe: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Promote {
+        /// Also if groups lack the moment.
+        #[prost(bool, tag = "1")]
+        pub partial: bool,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum What {
+        #[prost(message, tag = "2")]
+        Follow(Follow),
+        #[prost(message, tag = "3")]
+        Promote(Promote),
+        #[prost(message, tag = "4")]
+        Switchover(Empty),
+        /// At the primary.
+        #[prost(message, tag = "5")]
+        Remove(Empty),
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "grpc")]
 pub mod admin_client {
@@ -2832,6 +2914,51 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "ChangeUsers"));
             self.inner.unary(req, path, codec).await
         }
+        /// The product's role in a pair of a primary and its standby, and the lag. Since release 0.5.
+        pub async fn get_standby(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetStandbyRequest>,
+        ) -> std::result::Result<tonic::Response<super::StandbyStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/GetStandby",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "GetStandby"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Follows a primary, promotes a standby, switches over, or forgets a standby. A promotion goes on
+        /// after the reply. Since release 0.5.
+        pub async fn change_standby(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeStandbyRequest>,
+        ) -> std::result::Result<tonic::Response<super::StandbyStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/ChangeStandby",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "ChangeStandby"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::GetSettingsRequest>,
@@ -3347,6 +3474,17 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ChangeUsersRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// The product's role in a pair of a primary and its standby, and the lag. Since release 0.5.
+        async fn get_standby(
+            &self,
+            request: tonic::Request<super::GetStandbyRequest>,
+        ) -> std::result::Result<tonic::Response<super::StandbyStatus>, tonic::Status>;
+        /// Follows a primary, promotes a standby, switches over, or forgets a standby. A promotion goes on
+        /// after the reply. Since release 0.5.
+        async fn change_standby(
+            &self,
+            request: tonic::Request<super::ChangeStandbyRequest>,
+        ) -> std::result::Result<tonic::Response<super::StandbyStatus>, tonic::Status>;
         async fn get_settings(
             &self,
             request: tonic::Request<super::GetSettingsRequest>,
@@ -5655,6 +5793,94 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ChangeUsersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/GetStandby" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetStandbySvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::GetStandbyRequest>
+                    for GetStandbySvc<T> {
+                        type Response = super::StandbyStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetStandbyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::get_standby(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetStandbySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/ChangeStandby" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeStandbySvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ChangeStandbyRequest>
+                    for ChangeStandbySvc<T> {
+                        type Response = super::StandbyStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeStandbyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::change_standby(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeStandbySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

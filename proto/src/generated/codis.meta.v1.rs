@@ -126,6 +126,156 @@ pub struct State {
         ::prost::alloc::string::String,
         User,
     >,
+    /// Set while the product is a standby or has one. Since cluster version 5.
+    #[prost(message, optional, tag = "36")]
+    pub pairing: ::core::option::Option<Pairing>,
+}
+/// A product's part in a pair of a primary and its standby: see docs/internals/standby.md.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Pairing {
+    #[prost(enumeration = "pairing::Phase", tag = "1")]
+    pub phase: i32,
+    /// The other product.
+    #[prost(message, optional, tag = "2")]
+    pub peer: ::core::option::Option<Peer>,
+    /// The addresses at which the other product reaches this one. If empty, those of the members.
+    #[prost(string, repeated, tag = "3")]
+    pub advertised: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Rises by 1 with a switchover, and by 2 with a forced promotion. Of two primaries, the one with
+    /// the higher number stays.
+    #[prost(uint64, tag = "4")]
+    pub generation: u64,
+    /// At a standby: the newest moment that its servers may be given. At a primary that was promoted:
+    /// the moment of that, if all groups had it. At a deposed one: the moment of the other's
+    /// promotion.
+    #[prost(message, optional, tag = "5")]
+    pub moment: ::core::option::Option<Moment>,
+    /// How many moments have been released, and the member whose journal has the last one.
+    #[prost(uint64, tag = "6")]
+    pub releases: u64,
+    #[prost(uint64, tag = "7")]
+    pub holder: u64,
+    /// The layout of `moment` until the servers have reached it, and the release that brought it.
+    #[prost(message, optional, tag = "8")]
+    pub pending: ::core::option::Option<Layout>,
+    #[prost(uint64, tag = "9")]
+    pub pending_since: u64,
+    /// At a standby: the process that serves each group's reads. Empty before the first moment.
+    #[prost(btree_map = "uint32, string", tag = "10")]
+    pub runs: ::prost::alloc::collections::BTreeMap<u32, ::prost::alloc::string::String>,
+    /// A standby that has yielded, until it hears that the other product is the primary. Its data is
+    /// that of `moment`, which includes `last_writes`.
+    #[prost(bool, tag = "11")]
+    pub hands_over: bool,
+    /// Where the masters were when the proxies had stopped writing.
+    #[prost(message, optional, tag = "12")]
+    pub last_writes: ::core::option::Option<Moment>,
+    /// The promotion also takes servers that are not at `moment`.
+    #[prost(bool, tag = "13")]
+    pub is_partial: bool,
+    /// Why the last switchover was rolled back; empty if it was not.
+    #[prost(string, tag = "14")]
+    pub failure: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `Pairing`.
+pub mod pairing {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Phase {
+        Primary = 0,
+        /// A primary whose proxies stop writing for a switchover. It may still return to `PRIMARY`.
+        Yielding = 1,
+        Standby = 2,
+        /// A standby whose servers become masters at `moment`.
+        Promoting = 3,
+        /// A former primary that has heard of a forced promotion. It refuses writes, and keeps its data.
+        Deposed = 4,
+    }
+    impl Phase {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Primary => "PHASE_PRIMARY",
+                Self::Yielding => "PHASE_YIELDING",
+                Self::Standby => "PHASE_STANDBY",
+                Self::Promoting => "PHASE_PROMOTING",
+                Self::Deposed => "PHASE_DEPOSED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "PHASE_PRIMARY" => Some(Self::Primary),
+                "PHASE_YIELDING" => Some(Self::Yielding),
+                "PHASE_STANDBY" => Some(Self::Standby),
+                "PHASE_PROMOTING" => Some(Self::Promoting),
+                "PHASE_DEPOSED" => Some(Self::Deposed),
+                _ => None,
+            }
+        }
+    }
+}
+/// The other product of a pair.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Peer {
+    #[prost(string, tag = "1")]
+    pub product: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub cluster: u64,
+    /// Where its members are reached.
+    #[prost(string, repeated, tag = "3")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// These are the members' own addresses, so they follow changes of its metadata group.
+    #[prost(bool, tag = "4")]
+    pub is_direct: bool,
+}
+/// One moment of all groups of a primary.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Moment {
+    /// By the clock of the primary's leader. Only shown to operators.
+    #[prost(uint64, tag = "1")]
+    pub unix_ms: u64,
+    /// By group.
+    #[prost(btree_map = "uint32, message", tag = "2")]
+    pub positions: ::prost::alloc::collections::BTreeMap<u32, StreamPosition>,
+}
+/// A position in a replication stream.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StreamPosition {
+    #[prost(string, tag = "1")]
+    pub replication_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+}
+/// Where the keys of a primary are. Moves that are under way count as cancelled.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Layout {
+    /// Only `group` and `leftovers_at` are set.
+    #[prost(message, repeated, tag = "1")]
+    pub slots: ::prost::alloc::vec::Vec<Slot>,
+    #[prost(message, optional, tag = "2")]
+    pub placement: ::core::option::Option<Placement>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UserList {
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub users: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        User,
+    >,
 }
 /// A user as Redis's ACLs define it.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1227,6 +1377,8 @@ pub struct ProxyRules {
     /// `script_keys` applies to functions too, because all proxies can hide the checks in libraries.
     #[prost(bool, tag = "4")]
     pub checks_functions: bool,
+    #[prost(enumeration = "Access", tag = "5")]
+    pub access: i32,
 }
 /// One master and its replicas.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1326,6 +1478,43 @@ pub struct MoveRules {
     pub patience_ms: u64,
     #[prost(uint64, tag = "6")]
     pub big_patience_ms: u64,
+}
+/// Whether clients may write. It follows from `State.pairing`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Access {
+    ReadWrite = 0,
+    /// The roles are changing. Writes wait for a moment, and are then refused.
+    Switching = 1,
+    /// Writes are refused, also scripts that may write.
+    ReadOnly = 2,
+    /// Writes are refused. The masters are replicas, and only the processes that the topology names
+    /// have the data.
+    Standby = 3,
+}
+impl Access {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::ReadWrite => "ACCESS_READ_WRITE",
+            Self::Switching => "ACCESS_SWITCHING",
+            Self::ReadOnly => "ACCESS_READ_ONLY",
+            Self::Standby => "ACCESS_STANDBY",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ACCESS_READ_WRITE" => Some(Self::ReadWrite),
+            "ACCESS_SWITCHING" => Some(Self::Switching),
+            "ACCESS_READ_ONLY" => Some(Self::ReadOnly),
+            "ACCESS_STANDBY" => Some(Self::Standby),
+            _ => None,
+        }
+    }
 }
 /// What happens if a script uses a key of another server: the setting `script_keys`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1457,7 +1646,7 @@ pub struct Command {
     pub proposer_version: u32,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75, 76"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -1592,6 +1781,8 @@ pub mod command {
         Flush(super::Flush),
         #[prost(message, tag = "75")]
         UsersChange(super::UsersChange),
+        #[prost(message, tag = "76")]
+        PairingChange(super::PairingChange),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2168,6 +2359,160 @@ pub struct GroupSyncFinish {
     #[prost(string, tag = "3")]
     pub failure: ::prost::alloc::string::String,
 }
+/// A step of `State.pairing`. Since cluster version 5.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PairingChange {
+    #[prost(
+        oneof = "pairing_change::Step",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+    )]
+    pub step: ::core::option::Option<pairing_change::Step>,
+}
+/// Nested message and enum types in `PairingChange`.
+pub mod pairing_change {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Empty {}
+    /// The product becomes a standby.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Follow {
+        #[prost(message, optional, tag = "1")]
+        pub peer: ::core::option::Option<super::Peer>,
+        #[prost(string, repeated, tag = "2")]
+        pub advertised: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(uint64, tag = "3")]
+        pub generation: u64,
+        /// The processes whose data may be replaced, by address.
+        #[prost(btree_map = "string, string", tag = "4")]
+        pub expendable_runs: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            ::prost::alloc::string::String,
+        >,
+    }
+    /// What the other product has said about itself.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Heard {
+        #[prost(fixed64, tag = "1")]
+        pub cluster: u64,
+        /// Set if it is a primary.
+        #[prost(uint64, optional, tag = "2")]
+        pub generation: ::core::option::Option<u64>,
+        /// The moment of its promotion.
+        #[prost(message, optional, tag = "3")]
+        pub moment: ::core::option::Option<super::Moment>,
+        #[prost(string, repeated, tag = "4")]
+        pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
+    /// A group of the primary gets servers at the standby.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Staff {
+        #[prost(uint32, tag = "1")]
+        pub group: u32,
+        /// A group that the primary lacks, which gives up its servers; 0 for none.
+        #[prost(uint32, tag = "2")]
+        pub from_group: u32,
+        #[prost(string, repeated, tag = "3")]
+        pub spares: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
+    /// The journal of `holder` has a new moment.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Release {
+        /// `Pairing.releases` before it.
+        #[prost(uint64, tag = "1")]
+        pub after: u64,
+        #[prost(uint64, tag = "2")]
+        pub holder: u64,
+        #[prost(message, optional, tag = "3")]
+        pub moment: ::core::option::Option<super::Moment>,
+        /// Not set if they are unchanged.
+        #[prost(message, optional, tag = "4")]
+        pub layout: ::core::option::Option<super::Layout>,
+        #[prost(message, optional, tag = "5")]
+        pub users: ::core::option::Option<super::UserList>,
+        /// The primary has yielded at this moment, so the standby is promoted.
+        #[prost(bool, tag = "6")]
+        pub is_last: bool,
+    }
+    /// Servers of the standby serve their groups' reads.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Serve {
+        /// Their run ids, by address.
+        #[prost(btree_map = "string, string", tag = "1")]
+        pub runs: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            ::prost::alloc::string::String,
+        >,
+        /// All groups with slots have reached this release; 0 if that is no news.
+        #[prost(uint64, tag = "2")]
+        pub reached: u64,
+    }
+    /// Sets or clears `Server.incomplete` at a standby.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Incomplete {
+        #[prost(string, tag = "1")]
+        pub address: ::prost::alloc::string::String,
+        #[prost(bool, tag = "2")]
+        pub is_incomplete: bool,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Promote {
+        #[prost(bool, tag = "1")]
+        pub is_partial: bool,
+    }
+    /// The servers of the standby have become masters.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Promoted {
+        /// Run ids by address: of the masters, and of the servers that are to follow them.
+        #[prost(btree_map = "string, string", tag = "1")]
+        pub masters: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            ::prost::alloc::string::String,
+        >,
+        #[prost(btree_map = "string, string", tag = "2")]
+        pub replicas: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            ::prost::alloc::string::String,
+        >,
+        /// The replicas that have the same data as their masters.
+        #[prost(string, repeated, tag = "3")]
+        pub in_step: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        /// The masters of all groups with slots have exactly `Pairing.moment`.
+        #[prost(bool, tag = "4")]
+        pub is_exact: bool,
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Step {
+        #[prost(message, tag = "1")]
+        Follow(Follow),
+        /// At a primary: this product is its standby.
+        #[prost(message, tag = "2")]
+        Accept(super::Peer),
+        /// At a primary: it has no standby any more.
+        #[prost(message, tag = "3")]
+        Forget(Empty),
+        #[prost(message, tag = "4")]
+        Heard(Heard),
+        #[prost(message, tag = "5")]
+        Staff(Staff),
+        #[prost(message, tag = "6")]
+        Release(Release),
+        #[prost(message, tag = "7")]
+        Serve(Serve),
+        #[prost(message, tag = "8")]
+        BeginYield(Empty),
+        /// Why it is rolled back.
+        #[prost(string, tag = "9")]
+        AbortYield(::prost::alloc::string::String),
+        /// `Pairing.last_writes`.
+        #[prost(message, tag = "10")]
+        EndYield(super::Moment),
+        #[prost(message, tag = "11")]
+        Promote(Promote),
+        #[prost(message, tag = "12")]
+        Promoted(Promoted),
+        #[prost(message, tag = "13")]
+        Incomplete(Incomplete),
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProxyRegister {
     #[prost(string, tag = "1")]
@@ -2655,6 +3000,8 @@ pub enum RefusalCode {
     PlacementPhase = 39,
     PlacementUnknown = 40,
     UserUnknown = 41,
+    Standby = 42,
+    StandbyPhase = 43,
 }
 impl RefusalCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2705,6 +3052,8 @@ impl RefusalCode {
             Self::PlacementPhase => "REFUSAL_CODE_PLACEMENT_PHASE",
             Self::PlacementUnknown => "REFUSAL_CODE_PLACEMENT_UNKNOWN",
             Self::UserUnknown => "REFUSAL_CODE_USER_UNKNOWN",
+            Self::Standby => "REFUSAL_CODE_STANDBY",
+            Self::StandbyPhase => "REFUSAL_CODE_STANDBY_PHASE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2752,6 +3101,8 @@ impl RefusalCode {
             "REFUSAL_CODE_PLACEMENT_PHASE" => Some(Self::PlacementPhase),
             "REFUSAL_CODE_PLACEMENT_UNKNOWN" => Some(Self::PlacementUnknown),
             "REFUSAL_CODE_USER_UNKNOWN" => Some(Self::UserUnknown),
+            "REFUSAL_CODE_STANDBY" => Some(Self::Standby),
+            "REFUSAL_CODE_STANDBY_PHASE" => Some(Self::StandbyPhase),
             _ => None,
         }
     }

@@ -5,7 +5,7 @@
 
 mod from_group;
 
-pub use codis_proto::meta::v1::ScriptKeys;
+pub use codis_proto::meta::v1::{Access, ScriptKeys};
 pub use from_group::{NotATopology, from_group};
 
 use codis_state::placement::Placement;
@@ -39,6 +39,16 @@ pub struct Rules {
     pub maint_notifications: bool,
     /// `script_keys` applies to functions too.
     pub checks_functions: bool,
+    /// Whether clients may write.
+    pub access: Access,
+}
+
+impl Rules {
+    /// Whether the servers that the topology names as masters may be replicas.
+    #[must_use]
+    pub fn has_replicas_as_masters(&self) -> bool {
+        matches!(self.access, Access::Standby | Access::Switching)
+    }
 }
 
 /// One run of a server. All proxies use the same value for it.

@@ -41,6 +41,7 @@ mod scripts;
 mod sentinels;
 mod server_settings;
 mod shapes;
+mod standby;
 mod tracking;
 mod users;
 mod waits;

@@ -21,6 +21,7 @@ mod sentinel;
 mod shape;
 mod slots;
 mod spare;
+mod standby;
 mod stops;
 mod user;
 mod watch;
@@ -39,6 +40,7 @@ pub(crate) use sentinel::SentinelCommand;
 pub(crate) use shape::{Apply, Create, Scale};
 pub(crate) use slots::SlotsCommand;
 pub(crate) use spare::SpareCommand;
+pub(crate) use standby::StandbyCommand;
 pub(crate) use user::{UserCommand, bytes_of, with_marked_rules};
 
 use crate::Failure;
@@ -91,6 +93,7 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Sentinel(command) => session.sentinel(command).await,
         Command::Proxy(command) => session.proxy(command).await,
         Command::Backup(command) => session.data_backup(*command).await,
+        Command::Standby(command) => session.standby(command).await,
         Command::Meta(command) => session.meta(command).await,
         Command::Config(command) => session.config(command).await,
         Command::Keys(command) => session.keys(command).await,

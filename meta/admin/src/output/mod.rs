@@ -16,6 +16,7 @@ mod progress;
 pub(crate) mod restore;
 mod risks;
 pub(crate) mod shape;
+pub(crate) mod standby;
 mod tables;
 mod users;
 mod waiting;

@@ -57,6 +57,7 @@ pub(crate) fn status(status: &api::Status) -> String {
         parts.push(format!("sentinels: {}", status.sentinels.join(", ")));
     }
     parts.extend(status.backups.iter().flat_map(super::backups::status));
+    parts.extend(status.standby.iter().flat_map(super::standby::lines));
     parts.extend(status.survival.as_ref().map(|survival| survival.text.clone()));
     for problem in super::problems(status) {
         let word = if problem.is_severe { "warning" } else { "note" };

@@ -6,16 +6,18 @@
 //! slow or dies, and the attempt then does not count.
 
 use super::server::ServerConnection;
-use super::{Product, Shared, View};
+use super::{Product, View};
 use crate::{BackupError, Layout, Result, moment};
 use codis_conventions::connection;
 use codis_conventions::info::client_field;
 use codis_proto::link::v1::order::What;
 use codis_proto::link::v1::{HoldWrites, ReleaseWrites};
+use codis_proto::meta::v1 as pb;
 use futures_util::future::{join_all, try_join_all};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
 /// How long writes may be held. The limit doubles after each cut that it was too short for, and
@@ -34,17 +36,51 @@ const ANSWER_MAX: Duration = Duration::from_millis(500);
 /// A connection that has been idle for this many seconds had no request during the cut.
 const IDLE_S_MIN: u64 = 2;
 
+/// Cuts are made this long before each full second, which they then stand for, in milliseconds.
+pub const CUT_LEAD_MS: u64 = 100;
+
 /// One moment of the product.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Cut {
-    pub(super) unix_ms: u64,
+pub struct Cut {
+    /// When it was made, in milliseconds since 1970.
+    pub unix_ms: u64,
     /// The replication id and the offset of each group that has slots.
-    pub(super) positions: BTreeMap<u32, (String, u64)>,
+    pub positions: BTreeMap<u32, (String, u64)>,
     pub(super) layout: Layout,
 }
 
+impl Cut {
+    /// Whether a state has each key where it was at this cut.
+    #[must_use]
+    pub fn fits(&self, state: &pb::State) -> bool {
+        self.layout.serves_like(&Layout::of(state))
+    }
+}
+
+/// Makes the cuts of a member, one at a time. Backups and a standby share them.
+pub struct Cuts {
+    /// The member's runtime. Cuts run there, because clients wait for them.
+    member: Handle,
+    cutter: tokio::sync::Mutex<Cutter>,
+}
+
+impl Cuts {
+    /// It makes them on the member's runtime.
+    #[must_use]
+    pub fn new(member: Handle) -> Self {
+        Self { member, cutter: Default::default() }
+    }
+}
+
+/// The time until the next regular cut. All who make one every second use these times.
+#[must_use]
+pub fn until_next_cut() -> Duration {
+    let now = moment::now() + CUT_LEAD_MS;
+    Duration::from_millis(moment::next_second(now + 1) - now)
+}
+
 #[derive(Default)]
-pub(super) struct Cutter {
+struct Cutter {
     masters: BTreeMap<u32, ServerConnection>,
     /// How often the limit of the hold is doubled, in units of [`CUTS_PER_HALVING`].
     strain: u32,
@@ -54,17 +90,17 @@ pub(super) struct Cutter {
 }
 
 /// A cut that has begun at `due_ms` or later. Series that are written together share it.
-pub(super) async fn after(shared: &Arc<Shared>, due_ms: u64) -> Result<Cut> {
-    let own = Arc::clone(shared);
-    let cut = shared.member.spawn(async move {
-        let mut cutter = own.cutter.lock().await;
+pub async fn cut_after(product: &Arc<dyn Product>, due_ms: u64) -> Result<Cut> {
+    let own = Arc::clone(product);
+    let cut = product.cuts().member.spawn(async move {
+        let mut cutter = own.cuts().cutter.lock().await;
         let now = moment::now();
         let rests = cutter.rests_until.is_some_and(|until| Instant::now() < until);
         let stands = |(began_ms, _): &&(u64, _)| rests || (due_ms..=now).contains(began_ms);
         if let Some((_, cut)) = cutter.last.as_ref().filter(stands) {
             return cut.clone();
         }
-        let cut = cutter.cut(&*own.product).await;
+        let cut = cutter.cut(&*own).await;
         cutter.last = Some((now, cut.clone()));
         cut
     });

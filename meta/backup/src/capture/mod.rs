@@ -5,6 +5,8 @@
 //!   and takes a `snapshot`. Their writes go to the `log`, and `uploads` stores that.
 //! - `takeover` continues the run of another leader. `setback` spaces out snapshots that fail.
 //! - `cut` finds the offsets for a mark. `server` is a connection to a server.
+//!
+//! A standby is fed from the same cuts, connections and snapshots.
 
 mod cut;
 mod duties;
@@ -25,17 +27,21 @@ use codis_client::Dialer;
 use codis_proto::admin::v1::BackupWork;
 use codis_proto::link::v1::order::What;
 use codis_proto::meta::v1 as pb;
+pub use cut::{CUT_LEAD_MS, Cut, Cuts, cut_after, until_next_cut};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 pub use retention::{Shortening, shortened_retention};
 use run::Run;
+pub use server::ServerConnection;
+pub use snapshot::Begun;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
+pub use track::continuation;
 
 /// How many servers make a snapshot at a time. Each keeps a core of the leader busy, and half of
 /// its cores stay free.
@@ -60,6 +66,8 @@ pub trait Product: Send + Sync + 'static {
         what: What,
         limit: Duration,
     ) -> BoxFuture<'a, Result<()>>;
+    /// Makes the cuts of this member.
+    fn cuts(&self) -> &Cuts;
     /// Makes connections to servers.
     fn dialer(&self) -> &Dialer;
     /// The password of the servers; empty if they have none.
@@ -116,9 +124,6 @@ impl View {
 struct Shared {
     product: Arc<dyn Product>,
     view: watch::Sender<Arc<View>>,
-    /// The member's runtime. Cuts run there, because clients wait for them.
-    member: Handle,
-    cutter: tokio::sync::Mutex<cut::Cutter>,
     snapshots: Semaphore,
     runs: Mutex<Vec<Weak<Run>>>,
     /// Why the last attempt of the schedule has failed, if it has.
@@ -174,6 +179,28 @@ impl Shared {
     }
 }
 
+/// Threads for snapshots and replication streams, with a lower priority than the member's.
+///
+/// # Errors
+/// Threads cannot be started.
+pub fn background_runtime(name: &str) -> std::io::Result<Runtime> {
+    let lower_priority = || {
+        let thread = Some(rustix::thread::gettid());
+        // It fails if the priority is lower already.
+        let _ = rustix::process::setpriority_process(thread, NICENESS);
+    };
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(SNAPSHOTS_MAX).thread_name(name).on_thread_start(lower_priority);
+    builder.enable_all().build()
+}
+
+/// How many snapshots this machine reads at a time.
+#[must_use]
+pub fn snapshots_max() -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (cores / 2).clamp(1, SNAPSHOTS_MAX)
+}
+
 /// Makes the backups that the state asks for, on threads of its own, until it is dropped.
 pub struct Keeper {
     shared: Arc<Shared>,
@@ -181,26 +208,16 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Begins. It must be called on the member's runtime.
+    /// Begins.
     ///
     /// # Errors
     /// Threads cannot be started.
     pub fn start(product: Arc<dyn Product>, view: View) -> std::io::Result<Self> {
-        let lower_priority = || {
-            let thread = Some(rustix::thread::gettid());
-            // It fails if the priority is lower already.
-            let _ = rustix::process::setpriority_process(thread, NICENESS);
-        };
-        let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(SNAPSHOTS_MAX).thread_name("backup").on_thread_start(lower_priority);
-        let runtime = builder.enable_all().build()?;
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let runtime = background_runtime("backup")?;
         let shared = Arc::new(Shared {
             product,
             view: watch::Sender::new(Arc::new(view)),
-            member: Handle::current(),
-            cutter: Default::default(),
-            snapshots: Semaphore::new((cores / 2).clamp(1, SNAPSHOTS_MAX)),
+            snapshots: Semaphore::new(snapshots_max()),
             runs: Mutex::default(),
             failure: Mutex::default(),
             newest_ms: AtomicU64::new(0),

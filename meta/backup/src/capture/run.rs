@@ -19,9 +19,6 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// Marks are made this long before each full second, which they then stand for, in milliseconds.
-const MARK_LEAD_MS: u64 = 100;
-
 /// A segment is completed after this long in any case.
 const SEGMENT_AGE_MAX: Duration = Duration::from_millis(2500);
 
@@ -311,17 +308,17 @@ impl Run {
                 sleep(LOOK_EVERY).await;
             }
             self.shared.unless_retired().await;
-            let cut = cut::after(&self.shared, moment::now().saturating_sub(self.lead_ms())).await;
+            let due_ms = moment::now().saturating_sub(self.lead_ms());
+            let cut = cut::cut_after(&self.shared.product, due_ms).await;
             self.troubled(OF_CUT, cut.as_ref().err());
             cut.into_iter().for_each(|cut| self.change_log(|log| log.cut(cut)));
-            let now = moment::now() + MARK_LEAD_MS;
-            sleep(Duration::from_millis(moment::next_second(now + 1) - now)).await;
+            sleep(cut::until_next_cut()).await;
         }
     }
 
     /// How old a cut of another series may be. A first mark must be after the order for it.
     fn lead_ms(&self) -> u64 {
-        if self.is_new() { 0 } else { MARK_LEAD_MS }
+        if self.is_new() { 0 } else { cut::CUT_LEAD_MS }
     }
 
     /// Fails if somebody deletes files of the series.

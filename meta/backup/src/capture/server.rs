@@ -16,8 +16,9 @@ use tokio::time::timeout;
 const CALL_MAX: Duration = Duration::from_secs(5);
 
 /// A connection for questions.
-pub(super) struct ServerConnection {
-    pub(super) address: String,
+pub struct ServerConnection {
+    /// The server's address.
+    pub address: String,
     client: Client,
 }
 
@@ -37,7 +38,8 @@ async fn log_in(product: &dyn Product, address: &str) -> Result<Socket> {
 }
 
 impl ServerConnection {
-    pub(super) async fn connect(product: &dyn Product, address: &str) -> Result<Self> {
+    /// Connects to any server, and logs in.
+    pub async fn connect(product: &dyn Product, address: &str) -> Result<Self> {
         Ok(Self {
             address: address.to_owned(),
             client: Client::new(log_in(product, address).await?),
@@ -46,7 +48,7 @@ impl ServerConnection {
 
     /// Connects to a group's master. A process that has restarted may have lost the data, so it
     /// counts only after the leader has admitted it.
-    pub(super) async fn master(product: &dyn Product, view: &View, group: u32) -> Result<Self> {
+    pub async fn master(product: &dyn Product, view: &View, group: u32) -> Result<Self> {
         let address = view.layout.master(group).ok_or(format!("group {group} has no server"))?;
         let mut server = Self::connect(product, address).await?;
         let info = server.call(&["INFO", "server"]).await?.into_text();
@@ -68,12 +70,13 @@ impl ServerConnection {
     }
 
     /// The connections for a follower of the same server.
-    pub(super) async fn for_follower(&self, product: &dyn Product) -> Result<[Socket; 2]> {
+    pub async fn for_follower(&self, product: &dyn Product) -> Result<[Socket; 2]> {
         let connect = || log_in(product, &self.address);
         Ok(tokio::try_join!(connect(), connect())?.into())
     }
 
-    pub(super) fn failed(&self, why: impl Display) -> BackupError {
+    /// An error that names the server.
+    pub fn failed(&self, why: impl Display) -> BackupError {
         BackupError::server(&self.address, why)
     }
 
@@ -82,24 +85,26 @@ impl ServerConnection {
     }
 
     /// Returns the replies, errors included.
-    pub(super) async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Value>> {
+    pub async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Value>> {
         in_time(&self.address, self.client.ask(requests)).await
     }
 
-    pub(super) async fn call(&mut self, words: &[&str]) -> Result<Value> {
+    /// Returns the reply, or fails with its error.
+    pub async fn call(&mut self, words: &[&str]) -> Result<Value> {
         let reply = self.ask(&[request(words)]).await?.pop().unwrap_or(Value::Nil);
         good(reply).map_err(|error| self.failed(without_arguments(&error.to_string())))
     }
 
-    pub(super) async fn replication(&mut self) -> Result<Replication> {
+    /// What the server says about its replication.
+    pub async fn replication(&mut self) -> Result<Replication> {
         Ok(Replication::parse(&self.call(&["INFO", "replication"]).await?.into_text()))
     }
 
     /// The id and the offset of a master's replication stream, and all else that it says about it.
-    pub(super) async fn stream(&mut self) -> Result<(String, u64, Replication)> {
+    pub async fn stream(&mut self) -> Result<(String, u64, Replication)> {
         let info = self.replication().await?;
         let Some(Position { id, offset }) = info.position() else {
-            return Err(self.failed("backups need Redis 5 or newer"));
+            return Err(self.failed("backups and standbys need Redis 5 or newer"));
         };
         if !info.is_master() {
             return Err(self.failed("it is not a master"));

@@ -21,16 +21,20 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
 const PIECE_BYTES: usize = 1 << 20;
 
 /// A snapshot that a server has begun.
-pub(super) struct Begun {
-    address: String,
-    replica: Follower<Socket>,
-    /// The replication id, and the offset that it includes.
-    pub(super) id: String,
-    pub(super) offset: u64,
+pub struct Begun {
+    /// The server.
+    pub address: String,
+    /// The connection on which it arrives.
+    pub replica: Follower<Socket>,
+    /// The server's replication id.
+    pub id: String,
+    /// The offset that it includes.
+    pub offset: u64,
 }
 
 impl Begun {
-    pub(super) async fn at(product: &dyn Product, server: &mut ServerConnection) -> Result<Self> {
+    /// Begins one at a server.
+    pub async fn at(product: &dyn Product, server: &mut ServerConnection) -> Result<Self> {
         let questions = Temporary::USUAL.map(|name| request(&["CONFIG", "GET", name]));
         let usual =
             server.ask(&questions).await?.into_iter().filter_map(|it| it.into_texts().pop());
@@ -48,7 +52,7 @@ impl Begun {
     }
 
     /// Begins one that includes an offset of a history: at a replica if one can, or at the master.
-    pub(super) async fn including(
+    pub async fn including(
         product: &dyn Product,
         (master, replicas): (&mut ServerConnection, &[String]),
         (id, offset): (&str, u64),
@@ -65,7 +69,7 @@ impl Begun {
             };
             match begun.await {
                 Ok(begun) => return Ok(begun),
-                Err(error) => tracing::info!("a replica makes no snapshot for a backup: {error}"),
+                Err(error) => tracing::info!("a replica makes no snapshot: {error}"),
             }
         }
         checked(Self::at(product, master).await?)

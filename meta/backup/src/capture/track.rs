@@ -9,7 +9,7 @@ use super::snapshot::Begun;
 use super::stream::Stream;
 use crate::format::{Flush, Track};
 use crate::{BackupError, Kind, Result, moment};
-use codis_conventions::info::Replication;
+use codis_conventions::info::{Position, Replication};
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
@@ -74,12 +74,19 @@ async fn outgrown(run: &Run, group: u32) {
     }
 }
 
-/// The offset from which a master continues a track, if it can.
-fn continuation(track: &Track, master: &Replication) -> Option<u64> {
+/// The offset from which a master continues a stream that has reached `end`, if it can. It may be
+/// an earlier one, but not below `floor`.
+#[must_use]
+pub fn continuation(end: Position<'_>, floor: u64, master: &Replication) -> Option<u64> {
     let mut positions = [master.position(), master.former_position()].into_iter().flatten();
-    let shared = positions.find(|position| position.id == track.id)?.offset;
-    let from = track.offset.min(shared);
-    (track.snapshot.as_ref()?.offset <= shared && master.backlog_start()? <= from).then_some(from)
+    let shared = positions.find(|position| position.id == end.id)?.offset;
+    let from = end.offset.min(shared);
+    (floor <= shared && master.backlog_start()? <= from).then_some(from)
+}
+
+fn continuation_of(track: &Track, master: &Replication) -> Option<u64> {
+    let end = Position { id: &track.id, offset: track.offset };
+    continuation(end, track.snapshot.as_ref()?.offset, master)
 }
 
 struct TrackKeeper<'a> {
@@ -110,7 +117,7 @@ impl TrackKeeper<'_> {
             let mut master = ServerConnection::master(product, &run.shared.view(), group).await?;
             let sockets = master.for_follower(product).await?;
             let (id, _, replication) = master.stream().await?;
-            if let Some(from) = continuation(&track, &replication) {
+            if let Some(from) = continuation_of(&track, &replication) {
                 return self.go_on(Stream::attach(&master, sockets, track.id, from).await?).await;
             }
             // A leader that retires leaves the gap to its successor.
@@ -203,7 +210,7 @@ mod tests {
                 backlog_first_byte: Some(backlog + 1),
                 ..Replication::default()
             };
-            continuation(&track, &master)
+            continuation_of(&track, &master)
         };
         assert_eq!(from("a", "", 0, 100), Some(100));
         assert_eq!(from("b", "a", 150, 0), Some(100));

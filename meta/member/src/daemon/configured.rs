@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use super::{Plan, run_plan};
+use crate::auth::Token;
 use crate::config::{HttpCompat, MetaConfig};
 use crate::coordinator::{Coordinator, Kind};
-use crate::server::Tls;
+use crate::server::{StandbyAccess, Tls};
 use codis_client::{Dialer, TlsSettings};
+use codis_service::tls::{Trust, identity};
 
 /// Runs a member until `shutdown`. `ready` is called with the address of the port once everything
 /// is served.
@@ -81,6 +83,7 @@ impl Plan {
             times: config.ticks(),
             tls: tls(config)?,
             servers: server_dialer(config)?,
+            standby: standby(config)?,
             dns: (!config.dns_addr.is_empty())
                 .then(|| (config.dns_addr.clone(), config.dns_domain.clone())),
         })
@@ -111,6 +114,28 @@ fn tls(config: &MetaConfig) -> Result<Option<Tls>, String> {
     Tls::load(Path::new(&config.tls_certificate), Path::new(&config.tls_key), ca)
         .map(Some)
         .map_err(|error| error.to_string())
+}
+
+fn standby(config: &MetaConfig) -> Result<StandbyAccess, String> {
+    let ca = Some(Path::new(&config.standby_tls_ca)).filter(|_| !config.standby_tls_ca.is_empty());
+    let trust = ca.map(|path| Trust::load("standby_tls_ca", path)).transpose();
+    // Servers trust the authority of the certificate with which the member logs in there.
+    let files = match config.backend_tls && !config.backend_tls_certificate.is_empty() {
+        true => [
+            ("backend_tls_certificate", &config.backend_tls_certificate),
+            ("backend_tls_key", &config.backend_tls_key),
+        ],
+        false => [("tls_certificate", &config.tls_certificate), ("tls_key", &config.tls_key)],
+    };
+    let [certificate, key] = files.map(|(setting, path)| (setting, Path::new(path)));
+    let identity = (!files[0].1.is_empty()).then(|| identity(certificate, key)).transpose();
+    Ok(StandbyAccess {
+        token: Token::new(config.standby_auth.expose()).map_err(|error| error.to_string())?,
+        trust: trust.map_err(|error| error.to_string())?,
+        identity: identity.map_err(|error| error.to_string())?,
+        listen: None,
+        port: config.standby_port as u16,
+    })
 }
 
 fn server_dialer(config: &MetaConfig) -> Result<Dialer, String> {

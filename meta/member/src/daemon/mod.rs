@@ -27,7 +27,7 @@ use tokio::time::timeout;
 
 use crate::auth::Token;
 use crate::server::dns::{self, Dns};
-use crate::server::{About, Parts, Services, Tls};
+use crate::server::{About, Parts, Services, StandbyAccess, Tls};
 use crate::transport::{Dialer, Hall, Me, Peers};
 use codis_raft::node::{Node, Standing, Stopper};
 use codis_raft::{DiskStore, Identity};
@@ -87,6 +87,7 @@ pub async fn run_plan(
     let services = Services::new(hall, token.clone())
         .with_http_compat(plan.http_compat)
         .with_viewer(&viewer)
+        .with_standby(&plan.standby.token)
         .with_protection(plan.protected_mode && plan.product_auth.is_empty());
     let mut port = Port::open(listener, services.clone(), plan.tls.clone());
     // Dropping the set ends its tasks.
@@ -115,7 +116,9 @@ pub async fn run_plan(
     let (servers, others) = (Arc::new(driver), peers.clone());
     let password = plan.product_auth.expose().to_owned();
     let access = crate::server::ServerAccess { dialer: plan.servers.clone(), password };
-    services.begin(Parts { node: node.clone(), peers: others, servers, access, about });
+    let trust = plan.standby.trust.clone().or_else(|| plan.tls.as_ref().map(Tls::client));
+    let standby = StandbyAccess { trust, listen: Some(address.ip()), ..plan.standby.clone() };
+    services.begin(Parts { node: node.clone(), peers: others, servers, access, standby, about });
     beside.spawn(crate::server::shape::drive(services.clone()));
     if let Some(coordinator) = plan.coordinator.clone() {
         beside.spawn(crate::compat::publish(services.clone(), coordinator));

@@ -8,7 +8,7 @@ use codis_service::config::Secret;
 
 use crate::config::{HttpCompat, Times};
 use crate::coordinator::Coordinator;
-use crate::server::Tls;
+use crate::server::{StandbyAccess, Tls};
 use codis_client::Dialer;
 use codis_raft::node::NodeConfig;
 use codis_raft::{Config, Identity};
@@ -54,6 +54,8 @@ pub struct Plan {
     pub tls: Option<Tls>,
     /// How connections to the Redis servers are made.
     pub servers: Dialer,
+    /// How a primary and its standby reach each other.
+    pub standby: StandbyAccess,
     /// The address for DNS queries and the domain, if this member answers any.
     pub dns: Option<(String, String)>,
 }

@@ -279,6 +279,20 @@ impl Interceptor for Authenticate {
     }
 }
 
+/// The check of the other site's calls. It may have a password of its own, and members pass its
+/// calls on with theirs.
+#[derive(Clone)]
+pub(super) struct AuthenticateSite(pub(super) Option<Guard>, pub(super) Authenticate);
+
+impl Interceptor for AuthenticateSite {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        match self.0.clone().filter(|guard| guard.check(request.metadata()).is_ok()) {
+            Some(guard) => Authenticate(guard).call(request),
+            None => self.1.call(request),
+        }
+    }
+}
+
 /// Marks the client of an authorized HTTP request as authenticated. Returns its address.
 pub(crate) fn mark_authenticated(known: &Extensions) -> Option<IpAddr> {
     let peer = peer(known)?;

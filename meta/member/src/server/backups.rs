@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use codis_backup::BackupError;
-use codis_backup::capture::{Keeper, Product, View};
+use codis_backup::capture::{Cuts, Keeper, Product, View};
 use codis_client::Dialer;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::order::What;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Node, unix_ms};
 use codis_state::State;
+use codis_state::pairing::is_standby;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use pb::command::Change;
@@ -55,24 +56,30 @@ struct Leader {
     node: Node,
     links: Arc<Links>,
     access: ServerAccess,
+    cuts: Cuts,
+}
+
+/// The product's servers and proxies, for backups and for a standby. It must be called on the
+/// member's runtime.
+pub(super) fn product(node: &Node, links: &Arc<Links>, access: ServerAccess) -> Arc<dyn Product> {
+    let cuts = Cuts::new(tokio::runtime::Handle::current());
+    Arc::new(Leader { node: node.clone(), links: Arc::clone(links), access, cuts })
 }
 
 impl Backups {
     /// Starts the task that follows the state. It runs until `tasks` is dropped.
     pub(super) fn start(
         node: &Node,
-        links: &Arc<Links>,
-        access: ServerAccess,
+        product: &Arc<dyn Product>,
         tasks: &mut JoinSet<()>,
     ) -> Arc<Self> {
         let backups = Arc::<Self>::default();
-        let leader = Arc::new(Leader { node: node.clone(), links: Arc::clone(links), access });
-        tasks.spawn(Arc::clone(&backups).follow(leader));
+        tasks.spawn(Arc::clone(&backups).follow(node.clone(), Arc::clone(product)));
         backups
     }
 
-    async fn follow(self: Arc<Self>, leader: Arc<Leader>) {
-        let mut standing = leader.node.standing();
+    async fn follow(self: Arc<Self>, node: Node, product: Arc<dyn Product>) {
+        let mut standing = node.standing();
         loop {
             let (leads, term) = {
                 let standing = standing.borrow_and_update();
@@ -80,13 +87,19 @@ impl Backups {
             };
             let former = self.keeper.lock().take_if(|(since, _)| !leads || *since != term);
             former.into_iter().for_each(|(_, keeper)| self.retire(keeper, true));
-            let view =
-                |state: &State| state.data().backups.as_ref().map(|_| View::of(state.data()));
-            if leads && let Ok(Some(view)) = leader.node.read_stale(view).await {
+            // A standby has no masters.
+            let view = |state: &State| {
+                let backups = state.data().backups.as_ref().filter(|_| !is_standby(state.data()));
+                backups.map(|_| View::of(state.data()))
+            };
+            let view = if leads { node.read_stale(view).await.ok() } else { None };
+            let unwanted = self.keeper.lock().take_if(|_| matches!(view, Some(None)));
+            unwanted.into_iter().for_each(|(_, keeper)| self.retire(keeper, false));
+            if let Some(view) = view.flatten() {
                 match &mut *self.keeper.lock() {
                     Some((_, keeper)) => keeper.follow(view),
                     None if self.has_left.load(Relaxed) => {}
-                    none => match Keeper::start(leader.clone(), view) {
+                    none => match Keeper::start(Arc::clone(&product), view) {
                         Ok(keeper) => *none = Some((term, keeper)),
                         Err(error) => tracing::error!("cannot start threads for backups: {error}"),
                     },
@@ -172,6 +185,10 @@ impl Product for Leader {
             let done = self.links.order(token, what, limit).await;
             done.map(drop).map_err(|status| BackupError::Other(status.message().to_owned()))
         })
+    }
+
+    fn cuts(&self) -> &Cuts {
+        &self.cuts
     }
 
     fn dialer(&self) -> &Dialer {

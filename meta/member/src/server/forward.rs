@@ -28,18 +28,29 @@ const DEPOSED_ANSWER_TIME: Duration = Duration::from_secs(2);
 pub(crate) type Leader = AdminClient<InterceptedService<Channel, Token>>;
 
 /// Where a call is answered.
-pub(crate) enum Route<T> {
+pub(crate) enum Route<T, Client = Leader> {
     /// By this member.
     Here(Request<T>),
     /// By the leader.
-    Leader(Box<Leader>, Request<T>),
+    Leader(Box<Client>, Request<T>),
 }
 
 /// Decides where a call that needs the leader is answered.
 ///
 /// # Errors
 /// `UNAVAILABLE`: there is no leader, or it cannot be reached.
-pub(crate) fn route<T>(serving: &Serving, mut request: Request<T>) -> Result<Route<T>, Status> {
+pub(crate) fn route<T>(serving: &Serving, request: Request<T>) -> Result<Route<T>, Status> {
+    route_with(serving, request, |channel, token| {
+        AdminClient::with_interceptor(channel, token).max_decoding_message_size(ANSWER_BYTES_MAX)
+    })
+}
+
+/// The same for any service. `client` makes its client.
+pub(super) fn route_with<T, Client>(
+    serving: &Serving,
+    mut request: Request<T>,
+    client: impl FnOnce(Channel, Token) -> Client,
+) -> Result<Route<T, Client>, Status> {
     let (leader, leads) = {
         let standing = serving.node.standing();
         let standing = standing.borrow();
@@ -52,20 +63,18 @@ pub(crate) fn route<T>(serving: &Serving, mut request: Request<T>) -> Result<Rou
     if leader == 0 || request.metadata().contains_key(FORWARDED_KEY) {
         return Err(Refusal::NoLeader.into());
     }
-    let client = client(serving, leader)?;
+    let client = client(channel(serving, leader)?, serving.peers.token().clone());
     request.metadata_mut().insert(FORWARDED_KEY, MetadataValue::from(serving.node.id()));
     Ok(Route::Leader(Box::new(client), request))
 }
 
-fn client(serving: &Serving, leader: u64) -> Result<Leader, Status> {
-    let channel = serving.peers.channel_of(leader).ok_or_else(|| {
+fn channel(serving: &Serving, leader: u64) -> Result<Channel, Status> {
+    serving.peers.channel_of(leader).ok_or_else(|| {
         Status::unavailable(format!(
             "member {leader} is the leader, but this member does not know its address: try again, \
              or call the leader directly"
         ))
-    })?;
-    let client = AdminClient::with_interceptor(channel, serving.peers.token().clone());
-    Ok(client.max_decoding_message_size(ANSWER_BYTES_MAX))
+    })
 }
 
 /// The leader's reply to a forwarded call.

@@ -10,6 +10,7 @@
 //!   transport implements.
 //! - `discovery`: lists the proxies that clients should connect to, also through DNS.
 //! - `health`: the standard gRPC health service.
+//! - `standby`: the calls between a primary and its standby.
 //! - `shape`: takes the product to a declared shape, and heals groups with spares.
 //! - `forward`: passes calls that only the leader can answer on to it.
 //!
@@ -46,6 +47,7 @@ mod member_service;
 mod recovery;
 pub(crate) mod serving;
 pub(crate) mod shape;
+mod standby;
 mod survival;
 mod tls;
 mod tries;
@@ -60,6 +62,7 @@ use codis_proto::DESCRIPTORS;
 use codis_proto::admin::v1::admin_server::AdminServer;
 use codis_proto::link::v1::link_server::LinkServer;
 use codis_proto::member::v1::member_server::MemberServer;
+use codis_proto::standby::v1::standby_server::StandbyServer;
 use tokio::net::TcpListener;
 use tokio_stream::StreamExt as _;
 use tonic::service::Routes;
@@ -72,6 +75,7 @@ pub use backups::ServerAccess;
 pub use discovery::dns;
 pub use http::access::REMOTE_HEADER;
 pub use serving::{About, Parts, Services};
+pub use standby::StandbyAccess;
 pub use tls::{Tls, TlsError};
 
 use crate::transport::reasons;
@@ -166,6 +170,8 @@ fn routes(services: &Services) -> Result<(Routes, HealthReporter), ServeError> {
     let link = LinkServer::new(services.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let member = MemberServer::new(services.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let reporter = HealthReporter::new();
+    let standby = StandbyServer::new(services.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+    let of_site = accept::AuthenticateSite(services.standby_guard(), guard.clone());
     let health = health::Health::new(&reporter, services.guard());
     let describe = || {
         tonic_reflection::server::Builder::configure()
@@ -176,6 +182,7 @@ fn routes(services: &Services) -> Result<(Routes, HealthReporter), ServeError> {
         .add_service(InterceptedService::new(admin, guard.clone()))
         .add_service(InterceptedService::new(link, guard.clone()))
         .add_service(InterceptedService::new(member, guard.clone()))
+        .add_service(InterceptedService::new(standby, of_site))
         .add_service(HealthServer::new(health))
         .add_service(InterceptedService::new(describe().build_v1()?, guard.clone()))
         .add_service(InterceptedService::new(describe().build_v1alpha()?, guard));

@@ -11,13 +11,14 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::backups::{Backups, ServerAccess};
+use super::backups::{self, Backups, ServerAccess};
 use super::counters::Counters;
 use super::finder::Finder;
 use super::link::Links;
 use super::live::Live;
 use super::refused::stopping;
 use super::shape::Findings;
+use super::standby::{self, StandbyAccess};
 use super::tries::Tries;
 use super::upgrade::Upgrade;
 use super::{recovery, survival, votes};
@@ -28,6 +29,7 @@ use codis_problems::{problem, unavailable};
 use codis_raft::node::Node;
 use codis_reconcile::Operations;
 use codis_service::names::Names;
+use codis_standby::Standby;
 
 /// What this member's pages show about it.
 #[derive(Debug, Clone)]
@@ -52,6 +54,8 @@ pub struct Parts {
     pub servers: Arc<dyn Operations>,
     /// How backups reach those servers.
     pub access: ServerAccess,
+    /// How a primary and its standby reach each other.
+    pub standby: StandbyAccess,
     /// What the pages show about this member.
     pub about: About,
 }
@@ -70,6 +74,7 @@ pub(crate) struct Serving {
     pub(super) finder: Finder,
     pub(super) upgrade: Arc<Upgrade>,
     pub(super) backups: Arc<Backups>,
+    pub(super) standby: Standby,
     pub(super) shape: parking_lot::Mutex<Findings>,
     /// The host names of members, proxies and sentinels.
     pub(super) hosts: Arc<Names>,
@@ -94,6 +99,8 @@ pub struct Services {
     token: Token,
     /// The password of the page's read-only login, if there is one.
     viewer: Option<Guard>,
+    /// The password of the other site, if it has its own.
+    standby: Option<Guard>,
     /// Whether only this machine can reach the port, because there is no password.
     is_protected: bool,
     http_compat: HttpCompat,
@@ -113,6 +120,7 @@ impl Services {
             member: MemberService::new(hall),
             token,
             viewer: None,
+            standby: None,
             is_protected: false,
             http_compat: HttpCompat::default(),
             ending: Arc::default(),
@@ -130,6 +138,16 @@ impl Services {
     #[must_use]
     pub fn with_viewer(self, viewer: &Token) -> Self {
         Self { viewer: Some(viewer.guard()).filter(|guard| !guard.is_open()), ..self }
+    }
+
+    /// Allows the calls of the other site with this password, unless it is empty.
+    #[must_use]
+    pub fn with_standby(self, token: &Token) -> Self {
+        Self { standby: Some(token.guard()).filter(|guard| !guard.is_open()), ..self }
+    }
+
+    pub(super) fn standby_guard(&self) -> Option<Guard> {
+        self.standby.clone()
     }
 
     /// Sets whether the port is in protected mode.
@@ -176,11 +194,14 @@ impl Services {
         let links = Links::start(&parts.node, &parts.servers, &mut tasks);
         tasks.spawn(votes::give(parts.node.clone()));
         tasks.spawn(recovery::keep_checking(parts.node.clone(), Arc::clone(&parts.servers)));
-        let Parts { node, peers, servers, access, about } = parts;
+        let Parts { node, peers, servers, access, standby, about } = parts;
         self.member.begin(node.clone(), peers.clone());
         let live = Live::start(&node, &peers, &servers, &links, &mut tasks);
         let upgrade = Upgrade::start(&node, &peers, &links, &mut tasks);
-        let backups = Backups::start(&node, &links, access, &mut tasks);
+        let product = backups::product(&node, &links, access);
+        let backups = Backups::start(&node, &product, &mut tasks);
+        let standby = standby::of(&node, (&peers, &links), product, (standby, &about));
+        tasks.spawn(standby.clone().run());
         let (finder, hosts) = (Finder::default(), Arc::<Names>::default());
         tasks.spawn(survival::follow_names(node.clone(), Arc::clone(&hosts)));
         let serving = Serving {
@@ -194,6 +215,7 @@ impl Services {
             finder,
             upgrade,
             backups,
+            standby,
             shape: parking_lot::Mutex::default(),
             hosts,
             _tasks: tasks,

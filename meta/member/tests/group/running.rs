@@ -79,6 +79,7 @@ impl Group {
             times: Times { tick: Duration::from_millis(20), heartbeat: 2, election: 50 },
             tls: None,
             servers: Default::default(),
+            standby: Default::default(),
             dns: None,
         }
     }

@@ -333,6 +333,7 @@ impl Member {
             peers,
             servers: Arc::clone(&servers) as Arc<dyn Operations>,
             access: Default::default(),
+            standby: Default::default(),
             about,
         });
         let close = serve(&address, services.clone(), options.tls).await;

@@ -10,6 +10,7 @@ use codis_proto::meta::v1 as pb;
 use parking_lot::Mutex;
 use pb::SlotStep;
 use pb::command::Change;
+use pb::pairing_change::Step;
 use prost::Message as _;
 
 use super::Accepted;
@@ -68,6 +69,11 @@ impl History {
 fn is_for_history(command: &pb::Command) -> bool {
     match &command.change {
         Some(Change::SlotActionAdvance(step)) => step.step() == SlotStep::GiveUp,
+        Some(Change::PairingChange(change)) => match &change.step {
+            Some(Step::Release(release)) => release.is_last,
+            Some(Step::Serve(serve)) => !serve.runs.is_empty(),
+            _ => true,
+        },
         Some(
             Change::ProxyAck(_)
             | Change::GroupPromoteAdvance(_)

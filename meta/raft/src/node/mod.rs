@@ -334,6 +334,12 @@ impl Node {
         self.hand_over_to(|voters, own| next_in_turn(voters.iter().map(|(id, _)| *id), own)).await
     }
 
+    /// If this member is the leader, and `to` is another voter that responds, transfers leadership
+    /// to it. Returns whether that was requested.
+    pub async fn hand_over_to_member(&self, to: u64) -> bool {
+        self.hand_over_to(|voters, _| voters.iter().any(|(id, _)| *id == to).then_some(to)).await
+    }
+
     /// Transfers leadership to one of the other voters that respond. `choose` also gets this
     /// member's id.
     async fn hand_over_to(

@@ -54,6 +54,8 @@ pub(crate) struct Group {
     pub(crate) has_names: bool,
     /// The number of proxies that may be running.
     pub(crate) proxies: usize,
+    /// All its servers follow the leader of a standby, so they are only observed.
+    pub(crate) is_of_standby: bool,
 }
 
 impl Group {
@@ -84,6 +86,7 @@ impl Group {
             has_sentinels: !state.sentinels.is_empty(),
             has_names: state.version >= V5 && group.servers.iter().any(|it| is_name(&it.address)),
             proxies: state.proxies.values().filter(runs).count(),
+            is_of_standby: codis_state::pairing::is_standby(state),
         })
     }
 

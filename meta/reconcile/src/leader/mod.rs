@@ -62,6 +62,12 @@ pub(crate) async fn run(
             let mut jobs = vec![job(|| mover.finish_v1(is_upgraded))];
             // Version 1 has no failovers, and its moves are only completed.
             jobs.extend(match era.version {
+                // Its servers follow the leader, and `codis-standby` looks after them.
+                _ if era.is_standby => vec![
+                    job(|| poll::run(&context)),
+                    job(|| settings.run(&context)),
+                    job(|| hour_counter::run(member)),
+                ],
                 V1 => vec![
                     job(|| poll::run(&context)),
                     job(|| fence::run(&context)),
@@ -105,14 +111,16 @@ struct Era {
     /// The number of terms that leaders had before a backup was restored.
     terms_before: u64,
     version: u32,
+    is_standby: bool,
 }
 
 impl Era {
     fn of(state: &pb::State) -> Era {
-        Era { terms_before: state.terms_before, version: state.version }
+        let is_standby = codis_state::pairing::is_standby(state);
+        Era { terms_before: state.terms_before, version: state.version, is_standby }
     }
 
-    /// Waits until a backup is restored, or the cluster version changes.
+    /// Waits until a backup is restored, or the cluster version or the product's role changes.
     async fn ended(self, member: &impl Member) {
         loop {
             let applied = member.applied();

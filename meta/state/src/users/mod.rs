@@ -188,6 +188,9 @@ pub fn hide_passwords(change: &mut Change) {
         Change::StateRestore(restore) => {
             restore.backup.iter_mut().for_each(|it| forget_passwords(&mut it.users));
         }
+        Change::PairingChange(pb::PairingChange {
+            step: Some(pb::pairing_change::Step::Release(release)),
+        }) => release.users.iter_mut().for_each(|it| forget_passwords(&mut it.users)),
         _ => {}
     }
 }

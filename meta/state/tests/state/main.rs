@@ -10,6 +10,7 @@ mod groups;
 mod leftovers;
 mod losses;
 mod members;
+mod pairing;
 mod promotion;
 mod proxies;
 mod random;

@@ -431,6 +431,24 @@ fn run(seed: u64) -> Run {
     run
 }
 
+/// Runs the steps of a primary and a standby among other commands. Returns the refusals.
+fn run_paired(seed: u64) -> Vec<Code> {
+    let (mut rng, mut cluster) = (Rng::with_seed(seed), Cluster::bare());
+    cluster.ok(product("demo"));
+    let refusal = |number| {
+        let data = cluster.state.data();
+        let change = match number > 60 && rng.bool() {
+            true => crate::pairing::draw(&mut rng, data),
+            false => Draw { rng: &mut rng, data }.change(),
+        };
+        match cluster.apply(&cluster.command(change)).result? {
+            Answer::Refused(refused) => Some(refused.code()),
+            Answer::Accepted(_) => None,
+        }
+    };
+    (0..COMMANDS / 4).filter_map(refusal).collect()
+}
+
 #[test]
 fn random_commands_break_no_invariant_and_meet_every_rule() {
     let mut met = BTreeSet::new();
@@ -439,6 +457,7 @@ fn random_commands_break_no_invariant_and_meet_every_rule() {
         let guard = Seed(seed);
         let run = run(seed);
         met.extend(run.refusals);
+        met.extend(run_paired(seed));
         barriers += run.barriers;
         leftovers += run.leftovers;
         drop(guard);

@@ -561,6 +561,20 @@ impl Admin for Fake {
         Err(Status::unimplemented("it is tested with real servers"))
     }
 
+    async fn get_standby(
+        &self,
+        _: Request<pb::GetStandbyRequest>,
+    ) -> Result<Response<pb::StandbyStatus>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn change_standby(
+        &self,
+        _: Request<pb::ChangeStandbyRequest>,
+    ) -> Result<Response<pb::StandbyStatus>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
     async fn change_users(
         &self,
         _: Request<pb::ChangeUsersRequest>,

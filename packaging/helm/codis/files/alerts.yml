@@ -181,6 +181,28 @@ groups:
           description: The continuous backup is held up. Run codis-admin backup status, which names the cause.
           runbook_url: docs/operating/backup.md#gaps
 
+  - name: codis-standby
+    rules:
+      - alert: CodisStandbyLags
+        expr: codis_meta_standby_lag_seconds > 30
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A promotion of the standby would lose the last {{ $value | humanizeDuration }}
+          description: Run codis-admin standby status at both sites, which names the cause.
+          runbook_url: docs/operating/standby.md#a-broken-link
+
+      - alert: CodisStandbyProblem
+        expr: codis_meta_standby_problems > 0 unless codis_meta_standby_lag_seconds > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The standby may be unable to take over
+          description: Run codis-admin standby status at both sites, which names the cause.
+          runbook_url: docs/operating/standby.md#a-broken-link
+
   - name: codis-proxies
     rules:
       - alert: CodisNoProxy

@@ -174,7 +174,12 @@ impl Engine {
         let leaving = self.pubsub.slots_that_leave(&self.core, topology);
         self.fans.on_topology(&self.core.routes.topology, topology);
         self.core.follow_writes(topology);
+        let has_other_access = self.core.routes.topology.rules.access != topology.rules.access;
         let asks_more = self.core.install_topology(topology);
+        if has_other_access {
+            self.core.mark_sessions();
+            self.pause.on_access(&mut self.core);
+        }
         self.learned.on_topology();
         self.cache.on_topology(&mut self.core);
         self.trackers.on_topology(&mut self.core);

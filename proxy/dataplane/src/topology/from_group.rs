@@ -90,6 +90,7 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
         rules: topology.rules.map_or_else(Rules::default, |rules| Rules {
             script_keys: rules.script_keys(),
             checks_functions: rules.checks_functions,
+            access: rules.access(),
             manual_failover: rules.manual_failover,
             maint_notifications: rules.maint_notifications,
         }),

@@ -134,7 +134,8 @@ pub(super) fn problems(status: &api::Status) -> Vec<Problem> {
             (!work.trouble.is_empty()).then(|| problem!(BackupHeldUp { url, reason }))
         }
     };
-    status.backups.iter().filter_map(of_schedule).collect()
+    let backups = status.backups.iter().filter(|_| !super::problems::is_standby(status));
+    backups.filter_map(of_schedule).collect()
 }
 
 #[cfg(test)]

@@ -38,6 +38,7 @@ pub(crate) mod server_settings;
 pub(super) mod settings;
 mod shape;
 mod slots;
+mod standby;
 pub(crate) mod status;
 pub(crate) mod sync;
 pub(crate) mod users;
@@ -185,6 +186,8 @@ calls! {
     list_backups(api::ListBackupsRequest) -> api::BackupList = on_leader(backup_list::list);
     list_users(api::ListUsersRequest) -> api::Users = on_leader(users::list);
     change_users(api::ChangeUsersRequest) -> api::Changed = on_leader(users::change);
+    get_standby(api::GetStandbyRequest) -> api::StandbyStatus = on_leader(standby::get);
+    change_standby(api::ChangeStandbyRequest) -> api::StandbyStatus = on_leader(standby::change);
     get_settings(api::GetSettingsRequest) -> api::Settings = here(settings::list);
     set_settings(api::SetSettingsRequest) -> api::Changed = here(settings::set);
     check_settings(api::SetSettingsRequest) -> api::Changed = here(settings::check);

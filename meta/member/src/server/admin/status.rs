@@ -47,6 +47,7 @@ async fn of(
     let (verdicts, moves) = (serving.servers.verdicts(), serving.servers.moves());
     let upgrade = Arc::clone(&serving.upgrade);
     let backups = Arc::clone(&serving.backups);
+    let standby = serving.standby.clone();
     let cross_slots = serving.links.cross_slots();
     let (shape, sentinels) = (serving.shape.lock().clone(), serving.servers.sentinels());
     let (troubles, unstored) = (serving.servers.problems(), serving.servers.unstored_losses());
@@ -80,6 +81,7 @@ async fn of(
                 manual_failover: settings::number(data, Setting::FailoverAfter) == 0,
                 losses: Some(api::Losses { losses }),
                 risks: Some(risks.clone()),
+                standby: standby.status(data),
                 ..api::Status::default()
             };
             // The slots include them already.
@@ -93,6 +95,7 @@ async fn of(
             found.extend(super::shape::unfinished(data, shape.waits));
             found.extend(super::sentinels::too_few(data, &sentinels));
             found.extend(risks.open);
+            found.extend(status.standby.iter().flat_map(|it| it.problems.clone()));
             (status, rest, found, troubles)
         })
         .await?;

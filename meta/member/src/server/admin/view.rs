@@ -16,7 +16,11 @@ pub(super) type Facts = BTreeMap<String, api::ServerFacts>;
 
 /// Every group, with the facts reported by its servers. `troubles` are the leader's problems.
 pub(super) fn groups(data: &pb::State, facts: &Facts, troubles: &[Problem]) -> Vec<api::Group> {
-    let syncs = problems::Syncs { version: data.version, troubles };
+    let syncs = problems::Syncs {
+        version: data.version,
+        troubles,
+        is_standby: codis_state::pairing::is_standby(data),
+    };
     let mut slots = BTreeMap::<u32, u32>::new();
     for slot in &data.slots {
         *slots.entry(slot.group).or_default() += 1;

@@ -25,7 +25,7 @@ pub(crate) async fn for_proxies(
 }
 
 /// The same for all proxies that may serve clients, also those that are not connected.
-pub(super) async fn for_running(
+pub(crate) async fn for_running(
     node: &Node,
     epoch: u64,
     until: Instant,

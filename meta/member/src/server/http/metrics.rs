@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use codis_proto::admin::v1::{BackupStatus, ServerFacts, Survival};
+use codis_proto::admin::v1::{BackupStatus, ServerFacts, StandbyStatus, Survival};
 use codis_proto::meta::v1 as pb;
 use codis_service::exposition::Kind::{Counter, Gauge};
 use codis_service::exposition::Page;
@@ -95,6 +95,9 @@ async fn write_member(page: &mut Page, serving: &Serving) -> Result<(), Gone> {
         move_metrics::write(page, &serving.servers.moves());
         let kinds = serving.links.cross_slots();
         serving.node.read_stale(|state| Refused::of(state.data(), kinds)).await?.write(page);
+        let standby = serving.standby.clone();
+        let standby = serving.node.read_stale(move |state| standby.status(state.data())).await?;
+        write_standby(page, standby.as_ref());
         let stored = serving.node.read_stale(|state| state.data().backups.clone()).await?;
         write_backups(page, &serving.backups.status(stored.unwrap_or_default()));
     }
@@ -109,6 +112,40 @@ fn write_survival(page: &mut Page, survival: Option<&Survival>) {
     let help = "Whether the product survives the loss of any one machine or zone, if that is known; \
                 only on the leader.";
     page.family(Gauge, "codis_meta_survives", help, samples);
+}
+
+fn write_standby(page: &mut Page, status: Option<&StandbyStatus>) {
+    let of = |value: fn(&StandbyStatus) -> Option<f64>| status.and_then(value);
+    for (name, help, value) in [
+        (
+            "connected",
+            "Whether writes flow to the standby",
+            of(|it| Some(u8::from(it.connected).into())),
+        ),
+        (
+            "lag_seconds",
+            "The age of the moment that the standby has, if that is known",
+            of(|it| Some(it.lag_ms? as f64 / 1e3)),
+        ),
+        (
+            "lag_bytes",
+            "The writes that the standby lacks, if that is known",
+            of(|it| Some(it.lag_bytes? as f64)),
+        ),
+        (
+            "problems",
+            "How many problems `codis-admin standby status` reports",
+            of(|it| Some(it.problems.len() as f64)),
+        ),
+    ] {
+        let help = format!("{help}; only on the leaders of a primary and its standby.");
+        page.family(
+            Gauge,
+            &format!("codis_meta_standby_{name}"),
+            &help,
+            value.map(|it| (Vec::new(), it)),
+        );
+    }
 }
 
 fn write_backups(page: &mut Page, status: &BackupStatus) {

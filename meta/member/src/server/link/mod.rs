@@ -85,7 +85,7 @@ pub(super) struct Links {
     feed: Feed,
     registry: Registry,
     acks: Acks,
-    scripts: Arc<scripts::Hub>,
+    pub(super) scripts: Arc<scripts::Hub>,
     roster: Arc<Roster>,
     limits: Arc<limits::Divider>,
     /// One client at a time reads ACL LOG, so that proxies have room for the orders of backups.

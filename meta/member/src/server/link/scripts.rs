@@ -16,9 +16,12 @@ use tokio::time::{Instant, sleep_until};
 /// How long a confirmation waits for a proxy that does not answer.
 const PATIENCE: Duration = Duration::from_millis(500);
 
+/// The number of the primary as a source of scripts. No proxy has it.
+const PRIMARY: u64 = u64::MAX;
+
 /// The scripts of all proxies.
 #[derive(Default)]
-pub(super) struct Hub {
+pub(in crate::server) struct Hub {
     inner: Mutex<Inner>,
     /// The serial of the library.
     serial: watch::Sender<u64>,
@@ -44,6 +47,16 @@ impl Hub {
         self.serial.send_if_modified(|known| std::mem::replace(known, serial) != serial);
         self.everywhere.send_if_modified(|known| std::mem::replace(known, everywhere) < everywhere);
         result
+    }
+
+    /// The next scripts that a standby lacks.
+    pub(in crate::server) fn news_for(&self, standby: &mut Peer) -> Option<Scripts> {
+        standby.next(&self.inner.lock().library).map(Scripts::from)
+    }
+
+    /// Passes scripts of the primary on to all proxies.
+    pub(in crate::server) fn add_of_primary(&self, scripts: Scripts) {
+        self.change(|inner| inner.library.merge(scripts.into(), PRIMARY));
     }
 }
 

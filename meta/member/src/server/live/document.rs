@@ -60,6 +60,7 @@ pub(super) fn of(status: &api::Status, meter: &Meter) -> Value {
         ("sentinels", json!(status.sentinels)),
         ("members", status.members.as_ref().map_or(Value::Null, members)),
         ("backups", status.backups.as_ref().map_or(Value::Null, backups)),
+        ("standby", status.standby.as_ref().map_or(Value::Null, standby)),
         ("spares", status.spares.iter().map(spare).collect()),
         ("survival", status.survival.as_ref().map_or(Value::Null, survival)),
         ("commands", commands(&meter.all())),
@@ -121,6 +122,15 @@ fn backups(status: &api::BackupStatus) -> Value {
     object([
         ("last_ms", json!(last.map(|last| last.unix_ms))),
         ("url", json!(last.map(|last| &last.url))),
+        ("lag_s", json!(status.lag_ms.map(|ms| ms.div_ceil(1000).max(1)))),
+    ])
+}
+
+fn standby(status: &api::StandbyStatus) -> Value {
+    use pb::pairing::Phase::{Promoting, Standby};
+    object([
+        ("is_standby", json!(matches!(status.phase(), Standby | Promoting))),
+        ("peer", json!(status.peer.as_ref().map(|peer| peer.addresses.join(", ")))),
         ("lag_s", json!(status.lag_ms.map(|ms| ms.div_ceil(1000).max(1)))),
     ])
 }

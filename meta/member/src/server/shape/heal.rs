@@ -30,8 +30,11 @@ pub(super) fn next(world: &World<'_>, overdue: &BTreeSet<String>, syncs: &mut Sy
             None => next.problems.push(problem!(SpareSilent { server: address })),
         }
     }
-    world.data.groups.values().for_each(|group| retire_replaced(world, group, &mut next));
-    replace(world, syncs, &mut next);
+    // A standby keeps its spares for new groups of its primary.
+    if !codis_state::pairing::is_standby(world.data) {
+        world.data.groups.values().for_each(|group| retire_replaced(world, group, &mut next));
+        replace(world, syncs, &mut next);
+    }
     next
 }
 

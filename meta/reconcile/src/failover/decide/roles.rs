@@ -30,7 +30,7 @@ pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decid
     let is_changing = group.promotion.is_some()
         || server.sync.is_some()
         || server.deposed.as_ref().is_some_and(|deposed| !deposed.kept);
-    if is_changing {
+    if is_changing || group.is_of_standby {
         return Ok(vec![report(None)]);
     }
     if !is_master {

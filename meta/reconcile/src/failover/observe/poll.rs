@@ -152,7 +152,7 @@ async fn round<M: Member, S: Masters>(
     rounds.lags.measure(began, &places, &mut polls);
     let before = context.polled();
     let is_unknown = |address: &String| polls.get(address).and_then(Polled::answer).is_none();
-    let headless = groups.iter().filter(|group| is_unknown(&group.master.address));
+    let headless = groups.iter().filter(|it| it.is_of_standby || is_unknown(&it.master.address));
     let headless: BTreeSet<u32> = headless.map(|group| group.id).collect();
     for (group, address, is_master) in places {
         let Some(polled) = polls.get_mut(&address) else { continue };
@@ -174,7 +174,8 @@ async fn round<M: Member, S: Masters>(
         }
         context.problems.set(About::Condition(address), problem);
     }
-    let listed_as = listed::news(&groups, &before, &mut polls);
+    let is_standby = groups.iter().any(|group| group.is_of_standby);
+    let listed_as = listed::news(if is_standby { &[] } else { &groups }, &before, &mut polls);
     let run = |address: &String| {
         Some((address.clone(), polls.get(address)?.answer()?.info.process.run_id.clone()?))
     };
@@ -188,8 +189,12 @@ async fn round<M: Member, S: Masters>(
     }
     let news = contents::news(&groups, &polls, &steps);
     let zones = processes::zones(&groups, &polls);
-    let change =
-        pb::ServersSeen { run_ids, in_step, in_step_runs, announces, listed_as, zones, ..news };
+    // The servers of a standby have no ticks, and none follows another.
+    let of_data = match is_standby {
+        true => pb::ServersSeen::default(),
+        false => pb::ServersSeen { in_step, in_step_runs, listed_as, ..news },
+    };
+    let change = pb::ServersSeen { run_ids, announces, zones, ..of_data };
     context.publish(polls);
     if change != pb::ServersSeen::default() {
         // Refused only if a run id is malformed.

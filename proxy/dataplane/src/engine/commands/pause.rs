@@ -12,7 +12,7 @@
 //! pause.
 //!
 //! A *cut* for a backup holds writes in the same way, for some milliseconds. It is independent of
-//! the clients' pause.
+//! the clients' pause. So is the hold while a primary and its standby change their roles.
 
 use crate::command::{self, CommandId, ids};
 use crate::engine::core::{Call, Core, Flags, Flow, Kind, Lane, Stall, runs_script};
@@ -20,6 +20,7 @@ use crate::engine::effect::Effect;
 use crate::engine::features::transaction::Transactions;
 use crate::ids::SessionId;
 use crate::resp::{Request, encode, read};
+use crate::topology::Access;
 use ahash::AHashSet;
 
 /// Commands that are replicated although they change no data.
@@ -28,11 +29,16 @@ const MAY_REPLICATE: [CommandId; 3] = [ids::PUBLISH, ids::SPUBLISH, ids::PFCOUNT
 /// The longest that a cut holds writes, whatever the leader asks for, in microseconds.
 const CUT_US_MAX: u64 = 1_000_000;
 
+/// How long writes wait for the end of a switchover, in microseconds. Then they are refused.
+const SWITCH_US_MAX: u64 = 2_000_000;
+
 /// Whether clients are paused.
 #[derive(Debug, Default)]
 pub(crate) struct Pause {
     present: Option<Paused>,
     cut: Option<Cut>,
+    /// Until when writes wait for the end of a switchover.
+    switch_until_us: Option<u64>,
     /// Sessions whose next request waits.
     sessions: Vec<SessionId>,
 }
@@ -63,7 +69,7 @@ impl Pause {
     }
 
     pub(crate) fn is_on(&self) -> bool {
-        self.present.is_some() || self.cut.is_some()
+        self.present.is_some() || self.cut.is_some() || self.switch_until_us.is_some()
     }
 }
 
@@ -169,6 +175,13 @@ impl Pause {
         !cut.is_draining
     }
 
+    /// Begins or ends the hold of a switchover, after the topology's access has changed.
+    pub(crate) fn on_access(&mut self, core: &mut Core) {
+        let is_switching = core.routes.topology.rules.access == Access::Switching;
+        self.switch_until_us = is_switching.then_some(core.now_us + SWITCH_US_MAX);
+        self.let_go(core);
+    }
+
     /// Whether a cut waits for the writes in flight.
     #[inline]
     pub(crate) fn is_draining(&self) -> bool {
@@ -203,9 +216,10 @@ impl Pause {
         core.wake(std::mem::take(&mut self.sessions), Stall::Held);
     }
 
-    /// When the pause or the cut ends.
+    /// When the pause, the cut or the hold of a switchover ends.
     pub(crate) fn due_us(&self) -> u64 {
         let cut_us = self.cut.as_ref().map_or(u64::MAX, |cut| cut.until_us);
+        let cut_us = cut_us.min(self.switch_until_us.unwrap_or(u64::MAX));
         self.present.as_ref().map_or(cut_us, |pause| pause.until_us.min(cut_us))
     }
 
@@ -213,6 +227,7 @@ impl Pause {
     pub(crate) fn end_due(&mut self, core: &mut Core) {
         self.present.take_if(|pause| pause.until_us <= core.now_us);
         self.cut.take_if(|cut| cut.until_us <= core.now_us);
+        self.switch_until_us.take_if(|until_us| *until_us <= core.now_us);
         self.let_go(core);
     }
 
@@ -235,7 +250,8 @@ impl Pause {
         transactions: &Transactions,
     ) -> Option<Flow> {
         let Call { session, id, .. } = call;
-        let is_cut = self.cut.is_some() && command::may_write(id);
+        let is_cut =
+            (self.cut.is_some() || self.switch_until_us.is_some()) && command::may_write(id);
         let is_paused = |pause: &mut Paused| pause.applies_to(core, call, transactions);
         if !is_cut && !self.present.as_mut().is_some_and(is_paused) {
             return None;

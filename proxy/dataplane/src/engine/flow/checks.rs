@@ -10,6 +10,10 @@ use crate::engine::features::pubsub::{self, subscribes};
 use crate::engine::inspect::monitor;
 use crate::ids::SessionId;
 use crate::slots::SlotSet;
+use crate::topology::Access;
+
+/// Redis's own text, by which libraries know that they must look for another server.
+const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 
 impl Engine {
     /// Dispatches a request of such a session. The request is checked before it is routed, and
@@ -127,8 +131,8 @@ impl Engine {
         flow
     }
 
-    /// Refuses a write that could not be confirmed, and a read that could be stale. Delays a write
-    /// that an older one could undo.
+    /// Refuses a write that is not allowed or could not be confirmed, and a read that could be
+    /// stale. Delays a write that an older one could undo.
     #[cold]
     fn refuse_unsafe(&mut self, call: Call<'_>) -> Option<Flow> {
         let Call { session, id, .. } = call;
@@ -138,6 +142,15 @@ impl Engine {
         // A request that has already begun must be completed.
         if !(writes || reads) || self.has_begun(session) {
             return None;
+        }
+        let is_refused = |id: &CommandId| match self.core.routes.topology.rules.access {
+            Access::ReadWrite => false,
+            // Its servers are replicas, which refuse the writes of a script themselves.
+            Access::Standby => command::may_write(*id) && !runs_script(*id),
+            Access::Switching | Access::ReadOnly => command::may_write(*id),
+        };
+        if commands.iter().any(is_refused) {
+            return Some(self.refuse(session, id, READ_ONLY));
         }
         let slots = self.slots_concerned(call)?;
         if let Some(text) = self.core.why_unsafe(&slots, writes) {

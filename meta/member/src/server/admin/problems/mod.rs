@@ -93,7 +93,7 @@ pub(super) fn of(
     troubles.retain(|it| !Code::ReplicaIsMaster.is_of(it));
     let (mut of_servers, mut of_groups) =
         (diagnosed.clone().cloned().chain(remarks.flatten().filter(is_open)).collect(), Vec::new());
-    groups(status).for_each(|one| group(one, &mut of_groups));
+    groups(status).filter(|_| !is_standby(status)).for_each(|one| group(one, &mut of_groups));
 
     // This finding is from the time when the master still answered the leader.
     let silent = diagnosed.clone().filter(|one| Code::ServerSilent.is_of(one));
@@ -119,7 +119,9 @@ pub(super) fn of(
         [shortened(outages), shortened(of_servers), of_groups, shortened(troubles)].concat(),
     );
 
-    slots(status, &mut found);
+    if !is_standby(status) {
+        slots(status, &mut found);
+    }
     found.extend(migrating(status));
     found.extend(status.members.iter().flat_map(|all| &all.members).filter_map(member));
     proxies(status, &mut found);
@@ -165,6 +167,11 @@ pub(super) fn of_state(state: &State) -> Vec<Problem> {
     rules.into_iter().chain(twins).chain(undone).chain(doubts(data)).collect()
 }
 
+pub(super) fn is_standby(status: &api::Status) -> bool {
+    use pb::pairing::Phase::{Promoting, Standby};
+    status.standby.as_ref().is_some_and(|it| matches!(it.phase(), Standby | Promoting))
+}
+
 fn groups(status: &api::Status) -> impl Iterator<Item = &api::Group> + Clone {
     status.groups.iter().flat_map(|groups| &groups.groups)
 }
@@ -205,7 +212,10 @@ fn shortened(mut all: Vec<Problem>) -> Vec<Problem> {
 pub(super) fn diagnose(group: &mut api::Group, syncs: &Syncs<'_>) {
     for place in 0..group.servers.len() {
         let (it, master) = (&group.servers[place], (place > 0).then(|| &group.servers[0]));
-        let found = server(group.gid, it, master);
+        let found = match syncs.is_standby {
+            true => it.facts.as_ref().and_then(|facts| facts.problem.clone()),
+            false => server(group.gid, it, master),
+        };
         let mut problem = found.map(|found| syncs.unless_automatic(group, it, found));
         problem.iter_mut().for_each(|problem| weigh(problem, place == 0 && group.slots > 0));
         group.out_of_sync |= problem.is_some();

@@ -13,6 +13,8 @@ pub(in crate::server::admin) struct Syncs<'a> {
     pub(in crate::server::admin) version: u32,
     /// The leader's problems. They name the servers whose sync it has declined.
     pub(in crate::server::admin) troubles: &'a [Problem],
+    /// All servers follow the leader, whose problems say if one does not.
+    pub(in crate::server::admin) is_standby: bool,
 }
 
 impl Syncs<'_> {

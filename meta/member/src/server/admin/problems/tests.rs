@@ -4,7 +4,7 @@ use super::*;
 
 /// The problems of a status whose servers have not been diagnosed yet.
 fn of(mut status: api::Status, found: Vec<Problem>, troubles: Vec<Problem>) -> Vec<Problem> {
-    let syncs = Syncs { version: codis_state::VERSION, troubles: &troubles };
+    let syncs = Syncs { version: codis_state::VERSION, troubles: &troubles, is_standby: false };
     status.groups.iter_mut().flat_map(|all| &mut all.groups).for_each(|it| diagnose(it, &syncs));
     super::of(&status, found, troubles)
 }
@@ -343,7 +343,10 @@ fn a_server_has_no_advice_of_its_own_to_run_a_sync_that_the_leader_does() {
     let remedy = |facts, sync| {
         let mut group = sound().groups.expect("it has one").groups.remove(0);
         group.servers.push(api::Server { addr: "b:1".into(), sync, ..server(Some(facts)) });
-        diagnose(&mut group, &Syncs { version: codis_state::VERSION, troubles: &[] });
+        diagnose(
+            &mut group,
+            &Syncs { version: codis_state::VERSION, troubles: &[], is_standby: false },
+        );
         group.servers.pop().and_then(|it| it.problem).expect("it has a problem").remedy()
     };
     let queued = Some(pb::Sync::default());

@@ -19,6 +19,7 @@
 //! accepted once stays accepted, because the fence may be flushed. A server whose data belongs to
 //! another group is not used: the address may have been given to another machine. A host name may
 //! lead to any process, so it must be the one that the topology names, unless there is no leader.
+//! At a standby, it must always be that one: no other is known to have the primary's data.
 //!
 //! A server that runs a script refuses most of this. The connection on which scripts are killed
 //! only sends AUTH, which is always accepted.
@@ -29,7 +30,7 @@ use crate::engine::core::{Backend, Core, Event, Role, State};
 use crate::ids::BackendId;
 use crate::resp::request::strict_integer;
 use crate::resp::{Protocol, write};
-use crate::topology::Process;
+use crate::topology::{Access, Process};
 use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{self, Fence};
 use codis_conventions::reserved::{FENCE_KEY, PREFIX};
@@ -202,7 +203,9 @@ impl Core {
         let asks_run = target.role != Role::Controller;
         let group = topology.groups.iter().find(|it| it.master == target.address);
         let guarded = group.is_some_and(|it| it.guarded);
-        let process = group.and_then(|it| it.tenure.process).filter(|_| !self.is_cut_off);
+        let is_standby = topology.rules.access == Access::Standby;
+        let is_checked = is_standby || !self.is_cut_off && is_name(&target.address);
+        let expected = group.and_then(|it| it.tenure.process).filter(|_| is_checked);
         let asks_users = self.settings.follows_group && target.role != Role::Controller;
         let missing = greet(target, auth, name.as_bytes(), (asks_run, asks_users));
         target.handshake.greeted_run = Box::default();
@@ -212,7 +215,7 @@ impl Core {
             fence: fence_place(target),
             run: asks_run,
             guarded,
-            expected: process.filter(|_| is_name(&target.address)),
+            expected,
             heard_us: target.times.heard_us,
             users: asks_users,
             copy: FenceCopy::default(),
@@ -381,6 +384,10 @@ impl Core {
             return Err("the server was restarted, or its name leads to another one: it is not \
                         used until the metadata group has checked it"
                 .to_owned());
+        }
+        // The servers of a standby have no marks.
+        if self.routes.topology.rules.has_replicas_as_masters() && !greeted.guarded {
+            return Ok(());
         }
         let mut is_right = **run == *beside || !greeted.guarded && group == target.group;
         // A retired connection has no server.

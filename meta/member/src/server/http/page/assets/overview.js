@@ -25,6 +25,15 @@ function backups() {
   return parts.length > 0 && h('p', { class: 'soft', id: 'backups' }, parts.join(' · '));
 }
 
+/** The product's role beside its primary or its standby, and the lag. */
+function standby() {
+  if (!product.standby) return false;
+  const { is_standby: isStandby, peer, lag_s: lag } = product.standby;
+  const role = isStandby ? t('Standby of {0}', peer) : t('Standby at {0}', peer);
+  const behind = lag ? t('{0} behind', span(lag)) : t('lag unknown');
+  return h('p', { class: 'soft', id: 'standby' }, `${role} · ${behind}`);
+}
+
 function health(redraw) {
   const [severe, notes] = [product.severe ?? [], product.notes ?? []];
   const title = severe.length
@@ -47,6 +56,7 @@ function health(redraw) {
     product.survival
       && h('p', { id: 'survival' }, product.survival.map((phrase) => said(phrase)).join('')),
     backups(),
+    standby(),
     all.length > 0
       && h('ul', { class: 'warnings' },
         drawn.map((one, at) => problemItem(one, at < severe.length))),

@@ -61,7 +61,8 @@ impl Core {
     #[cold]
     pub(crate) fn on_read_only(&mut self, backend: BackendId) {
         let target = &self.backends[backend];
-        if target.retired || target.replica || target.role == Role::Subscriber {
+        let is_expected = target.replica || self.routes.topology.rules.has_replicas_as_masters();
+        if target.retired || is_expected || target.role == Role::Subscriber {
             return;
         }
         let server = target.server;
@@ -111,7 +112,8 @@ impl Core {
             text.extend_from_slice(b": ");
             text.extend_from_slice(&refused);
         }
-        if is_read_only_error(&text) && !target.replica {
+        let is_expected = target.replica || self.routes.topology.rules.has_replicas_as_masters();
+        if is_read_only_error(&text) && !is_expected {
             let more = format!(
                 " The proxy expects a master at {}: it reconnects until the address leads to one.",
                 target.address

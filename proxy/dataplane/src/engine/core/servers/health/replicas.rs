@@ -2,6 +2,7 @@
 
 use super::report::Replicas;
 use crate::engine::core::{Core, Flags};
+use crate::topology::Access;
 use crate::topology::WriteAcks;
 
 impl Core {
@@ -49,6 +50,7 @@ impl Core {
 
     /// Whether requests for any master have to be checked before they are routed.
     pub(crate) fn needs_checks(&self) -> bool {
-        self.routes.servers.iter().any(|server| server.needs_checks())
+        self.routes.topology.rules.access != Access::ReadWrite
+            || self.routes.servers.iter().any(|server| server.needs_checks())
     }
 }

@@ -1,0 +1,56 @@
+//! The operators' calls about a primary and its standby.
+
+use codis_proto::admin::v1 as api;
+use codis_proto::admin::v1::change_standby_request::What;
+use codis_standby::Standby;
+use codis_state::server_address;
+use tonic::{Request, Status};
+
+use super::change;
+use crate::server::refused;
+use crate::server::serving::Serving;
+
+pub(super) async fn get(
+    serving: &Serving,
+    _: Request<api::GetStandbyRequest>,
+) -> Result<api::StandbyStatus, Status> {
+    let standby = serving.standby.clone();
+    Ok(serving.node.read(move |state| standby.status(state.data())).await?.unwrap_or_default())
+}
+
+pub(super) async fn change(
+    serving: &Serving,
+    request: Request<api::ChangeStandbyRequest>,
+) -> Result<api::StandbyStatus, Status> {
+    let (metadata, _, api::ChangeStandbyRequest { call, what, dry_run }) = request.into_parts();
+    let missing = "the request has no change: see ChangeStandbyRequest in admin.proto";
+    let change = match what.ok_or_else(|| Status::invalid_argument(missing))? {
+        What::Follow(mut follow) => {
+            if follow.primary.is_empty() {
+                return Err(Status::invalid_argument("the request names no primary"));
+            }
+            for address in follow.primary.iter_mut().chain(&mut follow.wipe) {
+                *address = server_address(address).map_err(refused::by_rule)?;
+            }
+            Some(serving.standby.follow(follow, dry_run).await?)
+        }
+        What::Promote(promote) => Some(serving.standby.promote(promote.partial).await?),
+        What::Switchover(_) => serving.standby.switch_over(dry_run).await.map(|()| None)?,
+        What::Remove(_) => Some(Standby::forget()),
+    };
+    if let Some(change) = change {
+        let checked = change.clone();
+        let checked = serving.node.read(move |state| state.after(&checked).map(drop)).await?;
+        // Members of an older release must not get a change that they cannot read. Any other
+        // refusal may be that of a retry, which the change recognises.
+        let is_final = |it: &codis_state::Refusal| {
+            dry_run || it.code == codis_proto::meta::v1::RefusalCode::UnsupportedVersion
+        };
+        if let Some(refusal) = checked.err().filter(is_final) {
+            return Err(refused::by_rule(refusal));
+        } else if !dry_run {
+            change::with(serving, &metadata, call, change).await?;
+        }
+    }
+    get(serving, Request::new(api::GetStandbyRequest {})).await
+}

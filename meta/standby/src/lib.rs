@@ -1,0 +1,149 @@
+//! Keeps a product in a second data centre up to date, and promotes it.
+//!
+//! ```text
+//!            primary                                         standby
+//! masters ──streams──> leader: feed ═══gRPC═══> leader: link ──> journal ──> port ──> all servers
+//! proxies <──cuts─────┘                                  └─marks─> release ─┘ (up to a moment)
+//! ```
+//!
+//! `docs/internals/standby.md` has the design, and [`codis_state::pairing`] the phases.
+//!
+//! - `primary` runs on the leader of the primary, and `follower` on that of the standby.
+//! - `peer` calls the other product, and `operator` has the operators' calls.
+//! - `capture` is what both sides leave out of snapshots and streams.
+//! - `report` turns what the leader knows into a status.
+//!
+//! Nothing here knows proxies' streams or the member's port: [`Host`] stands for them.
+
+mod backlog;
+mod capture;
+mod context;
+mod error;
+mod follower;
+mod operator;
+mod peer;
+mod primary;
+mod report;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use codis_backup::capture::Product;
+use codis_proto::link::v1::Scripts;
+use codis_raft::node::Node;
+use codis_service::tls::Identity;
+use codis_state::{pairing, scripts};
+use futures_util::future::BoxFuture;
+use tokio::task::JoinSet;
+use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
+
+use context::Context;
+pub use error::{Result, StandbyError};
+pub use primary::Supplies;
+
+/// What the standby's work needs of the member that it runs on.
+pub trait Host: Send + Sync + 'static {
+    /// Connects to a member of the other product.
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Channel>>;
+    /// Adds the link's password to a call.
+    fn authorize(&self, metadata: &mut MetadataMap);
+    /// The addresses of this product's members.
+    fn members(&self) -> Vec<String>;
+    /// Waits until all proxies that may run have an epoch. Returns the tokens of the others.
+    fn await_proxies(&self, epoch: u64, limit: Duration) -> BoxFuture<'_, Result<Vec<String>>>;
+    /// The next scripts of the proxies that `peer` lacks.
+    fn scripts_for(&self, peer: &mut scripts::Peer) -> Option<Scripts>;
+    /// Passes scripts of the primary on to the proxies.
+    fn add_scripts(&self, scripts: Scripts);
+}
+
+/// The port on which the leader of a standby is the master of its servers.
+#[derive(Debug, Clone, Default)]
+pub struct PortSettings {
+    /// Where it listens: `host:port`, with 0 for any free port.
+    pub listen: String,
+    /// The host that the servers connect to.
+    pub host: String,
+    /// The certificate for servers with `tls-replication yes`.
+    pub identity: Option<Identity>,
+}
+
+/// What a member brings to [`Standby::new`].
+pub struct Parts {
+    /// The member.
+    pub node: Node,
+    /// The product's servers and proxies.
+    pub product: Arc<dyn Product>,
+    /// The rest of the member.
+    pub host: Arc<dyn Host>,
+    /// The folder of the journal.
+    pub folder: PathBuf,
+    /// The port for the servers.
+    pub port: PortSettings,
+}
+
+/// A member's part in a pair of a primary and its standby. Only the leader answers its calls.
+#[derive(Clone)]
+pub struct Standby {
+    context: Arc<Context>,
+}
+
+impl Standby {
+    /// It is idle until [`Standby::run`] runs.
+    #[must_use]
+    pub fn new(parts: Parts) -> Self {
+        Self { context: Arc::new(Context::new(parts)) }
+    }
+
+    /// Does the work of the product's role while the member leads, until it is dropped.
+    pub async fn run(self) {
+        let context = &self.context;
+        let _threads = context.stop_threads_on_drop();
+        let mut standing = context.node.standing();
+        let mut work: Option<((u64, bool), JoinSet<()>)> = None;
+        let mut may_have_journal = true;
+        loop {
+            let (leads, term, is_current) = {
+                let now = standing.borrow_and_update();
+                (now.leads, now.term, now.leader != 0)
+            };
+            let Ok(pairing) = context.node.read_stale(|it| it.data().pairing.clone()).await else {
+                return;
+            };
+            let mut wanted = None;
+            if leads && (pairing.is_some() || work.is_some()) {
+                let Ok(state) = context.read_stale().await else { return };
+                wanted = state.pairing.as_ref().map(|_| (term, pairing::is_standby(&state)));
+            }
+            if let Some((_, mut tasks)) = work.take_if(|(role, _)| Some(*role) != wanted) {
+                tasks.shutdown().await;
+                context.forget();
+                if leads && wanted.is_none() {
+                    tokio::spawn(backlog::restore(Arc::clone(context)));
+                }
+            }
+            if let Some(role @ (_, is_standby)) = wanted.filter(|_| work.is_none()) {
+                let (mut tasks, own) = (JoinSet::new(), Arc::clone(context));
+                match (context.threads(), is_standby) {
+                    (Ok(threads), true) => drop(tasks.spawn_on(follower::run(own), &threads)),
+                    (Ok(_), false) => drop(tasks.spawn(primary::run(own))),
+                    (Err(error), _) => tracing::error!("{error}"),
+                }
+                tasks.spawn(backlog::keep(Arc::clone(context)));
+                may_have_journal |= is_standby;
+                work = Some((role, tasks));
+            }
+            // The holder keeps its journal, because the servers may lack some of it.
+            let is_holder = pairing.is_some_and(|it| it.holder == context.node.id());
+            let follows = wanted.is_some_and(|(_, is_standby)| is_standby);
+            if may_have_journal && is_current && !is_holder && !follows {
+                may_have_journal = !context.remove_journal().await;
+            }
+            if standing.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Checks what operators ask for, and turns it into changes of the state.
+
+use std::time::Duration;
+
+use codis_backup::moment;
+use codis_conventions::text::count;
+use codis_problems::Code;
+use codis_proto::admin::v1::StandbyStatus;
+use codis_proto::admin::v1::change_standby_request::Follow;
+use codis_proto::meta::v1 as pb;
+use codis_state::{pairing, ranges};
+use futures_util::future::try_join_all;
+use pb::command::Change;
+use pb::pairing::Phase;
+use pb::pairing_change::{self, Empty, Promote, Step};
+use tokio::time::{Instant, sleep};
+
+use crate::context::change;
+use crate::error::Unfit;
+use crate::follower::Inspected;
+use crate::peer::{self, Greeted};
+use crate::{Result, Standby, StandbyError};
+
+/// How long the primary may take to accept a standby, or to stop its writes.
+const ANSWER_MAX: Duration = Duration::from_secs(8);
+
+/// How long a new leader may take to ask all servers.
+const SERVERS_MAX: Duration = Duration::from_secs(4);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// A switchover begins only if the standby is at most this far behind, in milliseconds.
+const SWITCHOVER_LAG_MS_MAX: u64 = 3000;
+
+impl Standby {
+    /// The change that makes the product a standby. Unless `is_dry`, the primary has accepted it.
+    ///
+    /// # Errors
+    /// The primary refuses, a server is unfit, or keys would be lost that nobody has named.
+    pub async fn follow(&self, asked: Follow, is_dry: bool) -> Result<Change> {
+        let (context, state) = (&self.context, self.context.read().await?);
+        let Greeted { address, mut client, site } = context.greet(&asked.primary).await?;
+        let mut step = pairing_change::Follow {
+            peer: Some(peer::reached_at(&site, asked.primary)),
+            advertised: asked.advertised,
+            generation: site.generation,
+            expendable_runs: Default::default(),
+        };
+        context.try_step(Step::Follow(step.clone())).await?;
+        if site.phase() != Phase::Primary {
+            return Err(StandbyError::NotPrimary);
+        }
+        let servers =
+            state.groups.values().flat_map(|it| it.servers.iter().map(|one| (it.id, one)));
+        let inspect = async |(group, server): (u32, &pb::Server)| {
+            Ok::<_, StandbyError>((group, Inspected::at(context, &server.address).await?))
+        };
+        let is_standby = pairing::access(&state) == pb::Access::Standby;
+        let (mut with_keys, mut has_unnamed) = (Vec::new(), false);
+        let mut own = context.site(&state);
+        for (group, server) in try_join_all(Vec::from_iter(servers.map(inspect))).await? {
+            let (address, run_id) = (server.connection.address.clone(), server.run_id().to_owned());
+            if site.run_ids.contains(&run_id) {
+                return Err(StandbyError::Unfit { address, why: Unfit::OfPrimary });
+            }
+            if server.keys() > 0 && !(is_standby && server.is_copy_of(state.cluster, group)) {
+                has_unnamed |= !asked.wipe.contains(&address);
+                with_keys.push((address.clone(), server.keys()));
+            }
+            own.servers.push(server.capacity());
+            step.expendable_runs.insert(address, run_id);
+        }
+        if has_unnamed {
+            let promoted =
+                site.moment.as_ref().filter(|_| site.peer_cluster == state.cluster && !is_standby);
+            return Err(has_keys(&with_keys, promoted));
+        }
+        if !is_dry {
+            own.product.iter_mut().for_each(|it| it.addresses.clone_from(&step.advertised));
+            let joined =
+                peer::reply(&address, ANSWER_MAX, client.join(context.request(own))).await?;
+            step.generation = joined.generation;
+        }
+        Ok(change(Step::Follow(step)))
+    }
+
+    /// The change that promotes the standby by force.
+    ///
+    /// # Errors
+    /// The product is no standby, or groups lack its newest moment.
+    pub async fn promote(&self, is_partial: bool) -> Result<Change> {
+        let (context, step) = (&self.context, Step::Promote(Promote { is_partial }));
+        let state = context.read().await?;
+        if pairing::phase(&state) == Phase::Standby && !is_partial {
+            context.try_step(step.clone()).await?;
+            self.refuse_incomplete().await?;
+        } else if self.status(&state).is_some_and(|it| it.connected && it.phase() == Phase::Standby)
+        {
+            return Err(StandbyError::PrimaryAnswers);
+        }
+        Ok(change(step))
+    }
+
+    /// The change by which a primary forgets its standby.
+    #[must_use]
+    pub fn forget() -> Change {
+        change(Step::Forget(Empty {}))
+    }
+
+    async fn refuse_incomplete(&self) -> Result<()> {
+        let (context, until) = (&self.context, Instant::now() + SERVERS_MAX);
+        let groups = loop {
+            let session = context.seen.lock().session.upgrade();
+            match session.and_then(|session| session.incomplete(&context.state())) {
+                Some(groups) if groups.is_empty() => return Ok(()),
+                // A server that has just returned is asked again within a moment.
+                groups if Instant::now() >= until => {
+                    break groups.ok_or(StandbyError::NotLeader)?;
+                }
+                _ => sleep(LOOK_EVERY).await,
+            }
+        };
+        let advice = match context.pairing().holder {
+            holder if holder == context.node.id() => {
+                "Their servers are down, or have restarted: then only the primary can tell which \
+                 writes they have"
+                    .to_owned()
+            }
+            holder => format!("Start their servers, and member {holder}, which has received it"),
+        };
+        Err(StandbyError::Incomplete { groups: ranges(groups), advice })
+    }
+
+    /// Asks the primary to step down, unless `is_dry`. The standby is then promoted by itself.
+    ///
+    /// # Errors
+    /// The standby is not up to date, or the primary refuses.
+    pub async fn switch_over(&self, is_dry: bool) -> Result<()> {
+        let (context, state) = (&self.context, self.context.read().await?);
+        let refused = |why: &str| Err(StandbyError::NoSwitchover(why.to_owned()));
+        if pairing::phase(&state) != Phase::Standby {
+            return refused("a switchover is run at the standby: see `codis-admin standby status`");
+        }
+        // It may have become the standby only just now.
+        let until = Instant::now() + SERVERS_MAX;
+        let is_close = |it: StandbyStatus| {
+            it.connected && it.lag_ms.is_some_and(|lag_ms| lag_ms <= SWITCHOVER_LAG_MS_MAX)
+        };
+        while !self.status(&context.state()).is_some_and(is_close) {
+            if Instant::now() >= until {
+                return refused("the standby is not up to date: see `codis-admin standby status`");
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        self.refuse_incomplete().await?;
+        // The former primary would follow its evictions too.
+        let mut problems = self.status(&context.state()).into_iter().flat_map(|it| it.problems);
+        if let Some(small) = problems.find(|it| Code::StandbyServerSmall.is_of(it)) {
+            return refused(&small.text);
+        }
+        let Greeted { address, mut client, .. } = context.greet_peer().await?;
+        if !is_dry {
+            let call = client.step_down(context.request(context.site(&context.state())));
+            return match peer::reply(&address, ANSWER_MAX, call).await {
+                Err(error @ StandbyError::Unreachable { .. }) => {
+                    Err(StandbyError::SwitchoverUnknown(Box::new(error)))
+                }
+                stepped => stepped.map(drop),
+            };
+        }
+        Ok(())
+    }
+}
+
+/// The error for servers with keys. `promoted` is the moment at which the primary took their place.
+fn has_keys(servers: &[(String, u64)], promoted: Option<&pb::Moment>) -> StandbyError {
+    let what = match promoted {
+        Some(it) => format!(
+            "following discards all that this product has written after {}, and replaces these \
+             keys",
+            moment::text(it.unix_ms)
+        ),
+        None => "following replaces these keys with the primary's".to_owned(),
+    };
+    let one = |(address, keys): &(String, u64)| format!("{} on {address}", count(keys, "key"));
+    StandbyError::HasKeys {
+        what,
+        servers: Vec::from_iter(servers.iter().map(one)).join(", "),
+        addresses: Vec::from_iter(servers.iter().map(|(address, _)| address.as_str())).join(","),
+    }
+}

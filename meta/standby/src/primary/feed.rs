@@ -1,0 +1,236 @@
+//! One stream to the standby: the groups that it asks for, the marks, the scripts and heartbeats.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use codis_backup::capture::{CUT_LEAD_MS, Cut, cut_after, snapshots_max, until_next_cut};
+use codis_proto::meta::v1 as pb;
+use codis_proto::standby::v1::supply::{Heartbeat, Mark, What};
+use codis_proto::standby::v1::{Demand, Supply, demand};
+use codis_raft::node::unix_ms;
+use codis_state::placement_rules::groups_with_slots;
+use codis_state::{pairing, scripts};
+use futures_util::stream::poll_fn;
+use parking_lot::Mutex;
+use pb::pairing::Phase;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+use tokio_stream::Stream;
+use tonic::{Status, Streaming};
+
+use super::group;
+use crate::context::Context;
+use crate::{Result, Standby, StandbyError, peer};
+
+/// How many messages of each kind wait for the link. That bounds the leader's memory.
+const QUEUED_MAX: usize = 8;
+
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
+
+/// How long the standby may take for its first message.
+const HELLO_MAX: Duration = Duration::from_secs(5);
+
+/// How often the marks check whether every group is being sent.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// What a primary sends to its standby.
+pub type Supplies = Pin<Box<dyn Stream<Item = std::result::Result<Supply, Status>> + Send>>;
+
+/// What the tasks of one stream share.
+pub(super) struct Feed {
+    pub(super) context: Arc<Context>,
+    /// The cluster id of the standby.
+    pub(super) standby: u64,
+    /// In the order of their priority. So a snapshot never delays the writes of other groups.
+    control: mpsc::Sender<What>,
+    pub(super) writes: mpsc::Sender<What>,
+    pub(super) snapshots: mpsc::Sender<What>,
+    pub(super) snapshot_turns: Semaphore,
+    /// How far each group has been sent, if it needs no more of a snapshot.
+    pub(super) sent: Mutex<BTreeMap<u32, pb::StreamPosition>>,
+    /// Why the last cut has failed; empty if it has not.
+    trouble: Mutex<String>,
+}
+
+/// Whether the product has writes for this standby.
+fn is_source(state: &pb::State, standby: u64) -> bool {
+    state.pairing.as_ref().is_some_and(|it| {
+        let is_primary = matches!(it.phase(), Phase::Primary | Phase::Yielding);
+        let has_yielded = it.phase() == Phase::Standby && it.hands_over;
+        (is_primary || has_yielded) && it.peer.as_ref().is_some_and(|it| it.cluster == standby)
+    })
+}
+
+pub(super) fn moment_of(cut: &Cut) -> pb::Moment {
+    let position = |(group, (id, offset)): (&u32, &(String, u64))| {
+        (*group, pb::StreamPosition { replication_id: id.clone(), offset: *offset })
+    };
+    pb::Moment { unix_ms: cut.unix_ms, positions: cut.positions.iter().map(position).collect() }
+}
+
+impl Standby {
+    /// Answers `Follow`.
+    ///
+    /// # Errors
+    /// The caller is not this product's standby.
+    pub async fn followed(&self, mut demands: Streaming<Demand>) -> Result<Supplies> {
+        let first = timeout(HELLO_MAX, demands.message()).await;
+        let Ok(Ok(Some(Demand { what: Some(demand::What::Hello(caller)) }))) = first else {
+            return Err(StandbyError::Protocol("no greeting"));
+        };
+        let (context, standby) = (Arc::clone(&self.context), peer::cluster_of(&caller));
+        context.read().await?;
+        context.hear(&caller).await?;
+        if !is_source(&context.state(), standby) {
+            return Err(StandbyError::NotPrimary);
+        }
+        let threads = context.threads()?;
+        let [(control, first), (writes, second), (snapshots, third)] =
+            [QUEUED_MAX; 3].map(mpsc::channel);
+        let (sent, trouble) = Default::default();
+        let snapshot_turns = Semaphore::new(snapshots_max());
+        let feed =
+            Feed { context, standby, control, writes, snapshots, snapshot_turns, sent, trouble };
+        threads.spawn(Arc::new(feed).run(demands));
+        let mut queues = [first, second, third];
+        Ok(Box::pin(poll_fn(move |cx| {
+            let ready = queues.iter_mut().map(|queue| queue.poll_recv(cx)).find(Poll::is_ready);
+            ready.unwrap_or(Poll::Pending).map(|what| Some(Ok(Supply { what: Some(what?) })))
+        })))
+    }
+}
+
+impl Feed {
+    async fn run(self: Arc<Self>, demands: Streaming<Demand>) {
+        let context = &self.context;
+        let mut number = 0;
+        context.feeds.send_modify(|last| (*last, number) = (*last + 1, *last + 1));
+        context.seen.lock().fed.feed = Some(number);
+        let (mut feeds, mut standing) = (context.feeds.subscribe(), context.node.standing());
+        let term = standing.borrow().term;
+        tracing::info!("the standby is connected");
+        tokio::select! {
+            () = self.take(demands) => {}
+            _ = self.send_heartbeats() => {}
+            _ = self.send_marks() => {}
+            () = self.control.closed() => {}
+            _ = context.until(|state| !is_source(state, self.standby)) => {}
+            () = async { drop(feeds.wait_for(|last| *last != number).await) } => {}
+            () = async { drop(standing.wait_for(|it| !it.leads || it.term != term).await) } => {}
+        }
+        tracing::info!("the stream to the standby has ended");
+        context.seen.lock().fed.feed.take_if(|open| *open == number);
+    }
+
+    async fn take(self: &Arc<Self>, mut demands: Streaming<Demand>) {
+        let (mut tasks, mut by_group) = (JoinSet::new(), BTreeMap::<u32, AbortHandle>::new());
+        while let Ok(Some(demand)) = demands.message().await {
+            match demand.what {
+                Some(demand::What::Want(want)) => {
+                    by_group.remove(&want.group).inspect(|task| task.abort());
+                    by_group.retain(|_, task| !task.is_finished());
+                    self.sent.lock().remove(&want.group);
+                    by_group.insert(want.group, tasks.spawn(group::send(Arc::clone(self), want)));
+                }
+                Some(demand::What::Progress(progress)) => {
+                    self.context.seen.lock().fed.progress = Some(progress);
+                }
+                Some(demand::What::Hello(_)) | None => {}
+            }
+            while tasks.try_join_next().is_some() {}
+        }
+    }
+
+    /// Waits for room on the link. After its end, the task is about to be dropped.
+    async fn send(&self, what: What) {
+        let _ = self.control.send(what).await;
+    }
+
+    async fn send_heartbeats(&self) -> Infallible {
+        let mut library = scripts::Peer::new(u64::MAX - 1);
+        loop {
+            let state = self.context.state();
+            let sizes = state.groups.values().map(|it| (it.id, it.servers.len() as u32));
+            let heartbeat = Heartbeat {
+                unix_ms: unix_ms(),
+                groups: sizes.filter(|(_, size)| *size > 0).collect(),
+                trouble: self.trouble.lock().clone(),
+                owners: groups_with_slots(&state).into_iter().collect(),
+            };
+            self.send(What::Heartbeat(heartbeat)).await;
+            while let Some(scripts) = self.context.host.scripts_for(&mut library) {
+                self.send(What::Scripts(scripts)).await;
+            }
+            let has_changed = |now: &pb::State| now.groups.len() != state.groups.len();
+            let _ = timeout(HEARTBEAT_EVERY, self.context.until(has_changed)).await;
+        }
+    }
+
+    async fn send_marks(&self) -> Infallible {
+        let mut last: Option<(pb::Layout, Arc<pb::State>)> = None;
+        let mut before = self.context.state();
+        let has_yielded = |state: &pb::State| {
+            state.pairing.as_ref().is_some_and(|it| it.hands_over && it.moment.is_some())
+        };
+        loop {
+            let state = self.context.state();
+            let (moment, after) = if has_yielded(&state) {
+                (self.context.pairing().moment, Arc::clone(&state))
+            } else if pairing::phase(&state) != Phase::Primary || !self.sends_all(&state) {
+                // A cut that the standby cannot use must not hold any client.
+                before = state;
+                sleep(LOOK_EVERY).await;
+                continue;
+            } else {
+                let cut = self.cut().await;
+                *self.trouble.lock() =
+                    cut.as_ref().err().map(ToString::to_string).unwrap_or_default();
+                cut.map_or((None, state), |(moment, after)| (Some(moment), after))
+            };
+            if moment.is_some() {
+                let (layout, is_last) = (pairing::layout_of(&before, &after), has_yielded(&after));
+                let users = last.as_ref().is_none_or(|(_, state)| state.users != after.users);
+                let mark = Mark {
+                    moment,
+                    layout: last.as_ref().is_none_or(|it| it.0 != layout).then(|| layout.clone()),
+                    users: users.then(|| pb::UserList { users: after.users.clone() }),
+                    is_last,
+                };
+                self.send(What::Mark(mark)).await;
+                last = Some((layout, Arc::clone(&after)));
+                if is_last {
+                    return std::future::pending().await;
+                }
+            }
+            before = after;
+            let _ = timeout(until_next_cut(), self.context.until(has_yielded)).await;
+        }
+    }
+
+    fn sends_all(&self, state: &pb::State) -> bool {
+        let sent = self.sent.lock();
+        groups_with_slots(state).iter().all(|group| sent.contains_key(group))
+    }
+
+    /// A moment, and the primary's state just after it.
+    async fn cut(&self) -> Result<(pb::Moment, Arc<pb::State>)> {
+        // Groups without slots have no writes of clients, so any position is one of the moment.
+        let others = self.sent.lock().clone();
+        let cut = cut_after(&self.context.product, unix_ms().saturating_sub(CUT_LEAD_MS)).await?;
+        let after = self.context.read().await?;
+        if !cut.fits(&after) || pairing::is_standby(&after) {
+            return Err(codis_backup::BackupError::from(
+                "the topology has just changed".to_owned(),
+            )
+            .into());
+        }
+        let mut moment = moment_of(&cut);
+        moment.positions = others.into_iter().chain(moment.positions).collect();
+        Ok((moment, after))
+    }
+}

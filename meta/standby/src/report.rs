@@ -1,0 +1,128 @@
+//! The status of a pair, as the leader of either product knows it.
+
+use codis_backup::moment;
+use codis_problems::{Problem, problem};
+use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as pb;
+use codis_proto::standby::v1::Site;
+use codis_raft::node::unix_ms;
+use codis_state::{pairing, ranges};
+use pb::pairing::Phase;
+
+use crate::Standby;
+
+/// A standby that is further behind than this is a problem, in milliseconds.
+pub(crate) const LAG_MS_MAX: u64 = 10_000;
+
+fn addresses(pairing: &pb::Pairing) -> String {
+    pairing.peer.as_ref().map(|peer| peer.addresses.join(", ")).unwrap_or_default()
+}
+
+fn deposed(pairing: &pb::Pairing, at: Option<&pb::Moment>) -> Problem {
+    let addresses = addresses(pairing);
+    match at {
+        Some(it) => problem!(PrimaryDeposed { addresses, time: moment::text(it.unix_ms) }),
+        None => problem!(PrimaryDeposedWithoutMoment { addresses }),
+    }
+}
+
+/// The problem of a standby that is not where it should be. `reason` is what holds it up.
+fn of_link(status: &api::StandbyStatus, reason: &str) -> Option<Problem> {
+    match status.lag_ms {
+        Some(lag_ms) if lag_ms > LAG_MS_MAX => {
+            Some(problem!(StandbyLags { seconds: lag_ms / 1000, reason }))
+        }
+        _ if !status.connected => Some(problem!(StandbyDisconnected { reason })),
+        None => Some(problem!(StandbyWithoutCopy { reason })),
+        Some(_) => None,
+    }
+}
+
+fn or(reason: String, usual: &str) -> String {
+    if reason.is_empty() { usual.to_owned() } else { reason }
+}
+
+impl Standby {
+    /// The status; `None` unless the product is a standby, or has one.
+    #[must_use]
+    pub fn status(&self, state: &pb::State) -> Option<api::StandbyStatus> {
+        let pairing = state.pairing.as_ref()?;
+        let promoted = pairing.moment.as_ref().filter(|_| pairing.phase() != Phase::Standby);
+        let mut status = api::StandbyStatus {
+            peer: pairing.peer.clone(),
+            phase: pairing.phase,
+            hands_over: pairing.hands_over,
+            promoted_unix_ms: promoted.map_or(0, |moment| moment.unix_ms),
+            ..api::StandbyStatus::default()
+        };
+        let (peer, trouble) = {
+            let seen = self.context.seen.lock();
+            (seen.peer.clone(), seen.trouble.clone())
+        };
+        let primary = peer.filter(|site| site.phase() == Phase::Primary);
+        let first = match pairing::is_standby(state) {
+            true => self.of_standby((state, pairing), primary.as_ref(), trouble, &mut status),
+            false => self.of_primary(pairing, primary.as_ref(), trouble, &mut status),
+        };
+        status.problems.splice(..0, first);
+        Some(status)
+    }
+
+    fn of_primary(
+        &self,
+        pairing: &pb::Pairing,
+        other_primary: Option<&Site>,
+        trouble: String,
+        status: &mut api::StandbyStatus,
+    ) -> Option<Problem> {
+        if pairing.phase() == Phase::Deposed {
+            return Some(deposed(pairing, pairing.moment.as_ref()));
+        } else if other_primary.is_some_and(|it| it.generation == pairing.generation) {
+            return Some(problem!(TwoPrimaries { addresses: addresses(pairing) }));
+        }
+        let seen = self.context.seen.lock();
+        let progress = seen.fed.progress.clone().unwrap_or_default();
+        (status.connected, status.moment_unix_ms) =
+            (seen.fed.feed.is_some(), progress.moment_unix_ms);
+        status.lag_ms = (progress.moment_unix_ms > 0)
+            .then(|| unix_ms().saturating_sub(progress.moment_unix_ms));
+        status.lag_bytes = progress.lag_bytes.filter(|_| status.connected);
+        let usual = match seen.peer.as_ref().map(Site::phase) {
+            Some(Phase::Deposed) => "the former primary waits for `codis-admin standby follow`",
+            _ => "see `codis-admin standby status` there",
+        };
+        of_link(status, &or(if status.connected { progress.trouble } else { trouble }, usual))
+    }
+
+    fn of_standby(
+        &self,
+        (state, pairing): (&pb::State, &pb::Pairing),
+        primary: Option<&Site>,
+        trouble: String,
+        status: &mut api::StandbyStatus,
+    ) -> Option<Problem> {
+        let session = self.context.seen.lock().session.upgrade();
+        let held_up = session.as_ref().map(|it| it.report(state, status)).unwrap_or_default();
+        let incomplete =
+            session.and_then(|it| it.incomplete(state)).filter(|_| pairing.moment.is_some());
+        if let Some(groups) = incomplete.filter(|groups| !groups.is_empty()) {
+            status.problems.push(problem!(StandbyIncomplete {
+                groups: ranges(groups),
+                member: pairing.holder
+            }));
+        }
+        let schedule = state.backups.iter().filter_map(|backups| backups.schedule.as_ref());
+        status.problems.extend(schedule.map(|it| problem!(StandbyBackupsPaused { url: it.url })));
+        match primary.filter(|site| site.generation > pairing.generation) {
+            _ if pairing.phase() == Phase::Promoting => Some(problem!(StandbyPromotionWaits {
+                reason: or(trouble, &or(held_up, "it has just begun"))
+            })),
+            Some(primary) if pairing.hands_over => Some(deposed(pairing, primary.moment.as_ref())),
+            _ if pairing.hands_over => {
+                Some(problem!(SwitchoverWaits { reason: or(trouble, "it has just begun") }))
+            }
+            _ if status.connected => of_link(status, &held_up),
+            _ => of_link(status, &or(trouble, "the leader is connecting")),
+        }
+    }
+}

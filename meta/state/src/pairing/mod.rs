@@ -1,0 +1,406 @@
+//! A product's part in a pair of a primary and its standby.
+//!
+//! ```text
+//!            begin_yield            end_yield             promote, or the last release
+//! PRIMARY ───────────────> YIELDING ─────────> STANDBY ─────────────────────> PROMOTING
+//!    │  ▲ <─────────────── abort_yield            ▲                               │
+//!    │  └─────────────────────────────────────────┼────────────── promoted ───────┘
+//!    └──> DEPOSED ─────────── follow ─────────────┘
+//!   heard
+//! ```
+//!
+//! This file has the roles, and `mirror` the steps by which a standby keeps up with its primary.
+
+mod mirror;
+
+use codis_proto::meta::v1 as pb;
+use pb::RefusalCode as Code;
+use pb::command::Change;
+use pb::pairing::Phase;
+use pb::pairing_change::{Follow, Heard, Promote, Promoted, Step};
+
+use crate::address::{self, Kind};
+use crate::limits::NAME_BYTES_MAX;
+use crate::refusal::Refusal;
+use crate::{goal, groups, identity, sync, text, version};
+
+pub(crate) use mirror::is_changing;
+pub use mirror::{layout_of, owners};
+
+/// How many addresses of the other product are kept.
+pub const ADDRESSES_MAX: usize = 16;
+
+/// How far a promotion raises the generation. A forced one wins against a switchover.
+const SWITCHOVER_GENERATIONS: u64 = 1;
+const FORCED_GENERATIONS: u64 = 2;
+
+/// The phase of a product. One without a pairing is a primary.
+#[must_use]
+pub fn phase(data: &pb::State) -> Phase {
+    data.pairing.as_ref().map_or(Phase::Primary, pb::Pairing::phase)
+}
+
+/// Whether the product's servers follow its leader, and not their groups' masters.
+#[must_use]
+pub fn is_standby(data: &pb::State) -> bool {
+    matches!(phase(data), Phase::Standby | Phase::Promoting)
+}
+
+/// What proxies do with writes.
+#[must_use]
+pub fn access(data: &pb::State) -> pb::Access {
+    match phase(data) {
+        Phase::Primary => pb::Access::ReadWrite,
+        Phase::Deposed => pb::Access::ReadOnly,
+        Phase::Standby if data.pairing.as_ref().is_some_and(|it| !it.hands_over) => {
+            pb::Access::Standby
+        }
+        Phase::Yielding | Phase::Standby | Phase::Promoting => pb::Access::Switching,
+    }
+}
+
+/// Refuses the changes that only a primary may make.
+pub(crate) fn refuse_unless_primary(data: &pb::State, change: &Change) -> Result<(), Refusal> {
+    let changes_layout = matches!(
+        change,
+        Change::SlotsAssign(_)
+            | Change::SlotsOffline(_)
+            | Change::SlotActionCreate(_)
+            | Change::PlacementEdit(_)
+            | Change::GoalSet(_)
+            | Change::SentinelAdd(_)
+            | Change::UsersChange(_)
+    );
+    let needs_masters = match change {
+        Change::BackupSchedule(schedule) => !schedule.url.is_empty(),
+        Change::BackupOrder(_)
+        | Change::GroupPromoteBegin(_)
+        | Change::GroupFailover(_)
+        | Change::GroupSyncBegin(_)
+        | Change::ServerSetAddress(_)
+        | Change::ServerFound(_)
+        | Change::ServerRetire(_)
+        | Change::SpareUse(_)
+        | Change::SpareReturn(_)
+        | Change::MasterRestarted(_) => true,
+        _ => false,
+    };
+    let why = match phase(data) {
+        Phase::Yielding if changes_layout => "a switchover is under way: try again when it is over",
+        Phase::Standby | Phase::Promoting if changes_layout => {
+            "this product is a standby, and takes its slots, rules and users from its primary: \
+             make the change there"
+        }
+        Phase::Standby | Phase::Promoting if needs_masters => {
+            "this product is a standby, whose leader feeds every server and chooses the one for \
+             reads: only `group add` and `group del` change its groups, and backups are made at \
+             the primary"
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal::new(Code::Standby, why))
+}
+
+pub(crate) fn change(data: &mut pb::State, change: &pb::PairingChange) -> Result<(), Refusal> {
+    version::need(data, version::V5, "a product cannot have a standby")?;
+    let step = change.step.as_ref();
+    let step = step.ok_or_else(|| Refusal::new(Code::Malformed, "the step is missing: report it"));
+    match step? {
+        Step::Follow(step) => follow(data, step),
+        Step::Accept(peer) => accept(data, peer),
+        Step::Forget(_) => {
+            in_phase(data, &[Phase::Primary], "only a primary can forget its standby")?;
+            data.pairing = None;
+            Ok(())
+        }
+        Step::Heard(step) => heard(data, step),
+        Step::Staff(step) => Refusal::whole(data, |data| mirror::staff(data, step)),
+        Step::Release(step) => mirror::release(data, step),
+        Step::Serve(step) => mirror::serve(data, step),
+        Step::Incomplete(step) => mirror::note_incomplete(data, step),
+        Step::BeginYield(_) => {
+            in_phase(data, &[Phase::Primary], "only a primary can step down")?;
+            refuse_busy(data)?;
+            get_mut(data).set_phase(Phase::Yielding);
+            get_mut(data).failure.clear();
+            Ok(())
+        }
+        Step::AbortYield(reason) => {
+            in_phase(data, &[Phase::Yielding], "no switchover can be rolled back")?;
+            get_mut(data).set_phase(Phase::Primary);
+            get_mut(data).failure = text::reason(reason);
+            Ok(())
+        }
+        Step::EndYield(last_writes) => end_yield(data, last_writes),
+        Step::Promote(step) => promote(data, *step),
+        Step::Promoted(step) => Refusal::whole(data, |data| promoted(data, step)),
+    }
+}
+
+/// The pairing, if it is in one of these phases. `rule` says why it must be.
+fn in_phase<'a>(
+    data: &'a pb::State,
+    phases: &[Phase],
+    rule: &str,
+) -> Result<&'a pb::Pairing, Refusal> {
+    let is = match data.pairing.as_ref().map(|it| (it, it.phase())) {
+        Some((pairing, phase)) if phases.contains(&phase) => return Ok(pairing),
+        None => "is no standby, and has none",
+        Some((_, Phase::Primary)) => "is the primary",
+        Some((_, Phase::Yielding)) => "is stepping down in a switchover",
+        Some((_, Phase::Standby)) => "is a standby",
+        Some((_, Phase::Promoting)) => "is being promoted",
+        Some((_, Phase::Deposed)) => "has been replaced as the primary",
+    };
+    let message = format!("{rule}, but this product {is}: see `codis-admin standby status`");
+    Err(Refusal::new(Code::StandbyPhase, message))
+}
+
+fn get_mut(data: &mut pb::State) -> &mut pb::Pairing {
+    data.pairing.as_mut().expect("the pairing was found when the rules were checked")
+}
+
+fn peer_cluster(pairing: &pb::Pairing) -> u64 {
+    pairing.peer.as_ref().map_or(0, |peer| peer.cluster)
+}
+
+fn check_addresses(addresses: &[String]) -> Result<(), Refusal> {
+    Refusal::unless(addresses.len() <= ADDRESSES_MAX, Code::LimitReached, || {
+        format!("a product has at most {ADDRESSES_MAX} addresses for its peer: give fewer")
+    })?;
+    addresses.iter().try_for_each(|it| address::canonical(it, Kind::Tcp).map(drop))
+}
+
+/// Refuses a peer that is this product, or other than the one that it has.
+fn check_peer(data: &pb::State, peer: &pb::Peer) -> Result<(), Refusal> {
+    text::check_name("product", &peer.product)?;
+    check_addresses(&peer.addresses)?;
+    Refusal::unless(![0, data.cluster].contains(&peer.cluster), Code::InvalidValue, || {
+        "both sides are the same product, or were restored from the same backup of a metadata \
+         group: a standby needs members of its own"
+            .into()
+    })?;
+    let known = data.pairing.as_ref().and_then(|it| it.peer.as_ref());
+    let Some(other) = known.filter(|known| known.cluster != peer.cluster) else { return Ok(()) };
+    let (product, addresses) = (&other.product, other.addresses.join(", "));
+    let advice = match phase(data) {
+        Phase::Primary => "run `codis-admin standby remove` at it first",
+        _ => "promote it, and run `codis-admin standby remove` at it first",
+    };
+    let message = format!("{} is paired with {product} at {addresses}: {advice}", data.product);
+    Err(Refusal::new(Code::StandbyPhase, message))
+}
+
+/// Refuses while the leader has work that needs masters.
+fn refuse_busy(data: &pb::State) -> Result<(), Refusal> {
+    let servers = || data.groups.values().flat_map(|group| &group.servers);
+    let rules_change = data.placement.as_ref().is_some_and(|it| it.change.is_some());
+    let why = if rules_change || data.slots.iter().any(|slot| slot.action.is_some()) {
+        "keys are moving: wait for the end, or cancel the moves"
+    } else if goal::running(data).is_some() {
+        "its shape is changing: wait for the end, or cancel the change"
+    } else if data.groups.values().any(|group| group.promotion.is_some()) {
+        "a master is being changed: try again in a moment"
+    } else if servers().any(|server| server.sync.is_some()) {
+        "a server is being synced: wait for the end"
+    } else if servers().any(|server| server.deposed.as_ref().is_some_and(|it| it.kept)) {
+        "a server is kept for writes that its master lacks: sync it, or remove it"
+    } else if !data.sentinels.is_empty() {
+        "it has sentinels, which would replace its masters: remove them"
+    } else if data.restored.as_ref().is_some_and(|it| !it.in_doubt.is_empty()) {
+        "slots are in doubt since a restore: settle them"
+    } else {
+        return Ok(());
+    };
+    let message = format!("{} cannot become a standby, because {why}", data.product);
+    Err(Refusal::new(Code::StandbyPhase, message))
+}
+
+fn follow(data: &mut pb::State, step: &Follow) -> Result<(), Refusal> {
+    let peer = step.peer.clone().unwrap_or_default();
+    check_peer(data, &peer)?;
+    check_addresses(&step.advertised)?;
+    step.expendable_runs.iter().try_for_each(|(at, run)| identity::check_run(at, run))?;
+    if data.pairing.is_some() {
+        let phases = [Phase::Primary, Phase::Standby, Phase::Deposed];
+        in_phase(data, &phases, "only a product at rest can begin to follow")?;
+    }
+    refuse_busy(data)?;
+    // A repeated command keeps the data that it has copied.
+    let is_repeated = access(data) == pb::Access::Standby;
+    let known = data.pairing.take().unwrap_or_default();
+    let known = match is_repeated {
+        true => known,
+        false => pb::Pairing {
+            phase: Phase::Standby.into(),
+            releases: known.releases,
+            ..pb::Pairing::default()
+        },
+    };
+    let (advertised, generation) = (step.advertised.clone(), step.generation);
+    data.pairing = Some(pb::Pairing { peer: Some(peer), advertised, generation, ..known });
+    for server in data.groups.values_mut().flat_map(|group| &mut group.servers) {
+        let run = step.expendable_runs.get(&server.address);
+        server.expendable_run = run.cloned().unwrap_or_default();
+    }
+    Ok(())
+}
+
+fn accept(data: &mut pb::State, peer: &pb::Peer) -> Result<(), Refusal> {
+    if data.pairing.is_some() {
+        in_phase(data, &[Phase::Primary], "only a primary can have a standby")?;
+    }
+    check_peer(data, peer)?;
+    data.pairing.get_or_insert_default().peer = Some(peer.clone());
+    Ok(())
+}
+
+fn heard(data: &mut pb::State, step: &Heard) -> Result<(), Refusal> {
+    check_addresses(&step.members)?;
+    step.moment.iter().try_for_each(check_moment)?;
+    let pairing = data.pairing.as_mut().filter(|it| peer_cluster(it) == step.cluster);
+    let pairing = pairing.ok_or_else(|| {
+        Refusal::new(Code::StandbyPhase, "the two products are not paired: see their status")
+    })?;
+    if let Some(peer) = pairing.peer.as_mut().filter(|it| it.is_direct && !step.members.is_empty())
+    {
+        peer.addresses.clone_from(&step.members);
+    }
+    let is_newer = |generation: &u64| *generation > pairing.generation;
+    // A promotion is completed first, and the next greeting settles the rest.
+    let Some(generation) = step.generation.filter(is_newer) else { return Ok(()) };
+    let has_no_own_writes = !pairing.hands_over || has_handed_over(pairing, step.moment.as_ref());
+    match pairing.phase() {
+        Phase::Promoting => return Ok(()),
+        Phase::Standby if has_no_own_writes => {
+            (pairing.hands_over, pairing.last_writes) = (false, None);
+        }
+        // It keeps its last writes until an operator decides. Its servers are replicas already.
+        Phase::Standby => return Ok(()),
+        Phase::Primary | Phase::Yielding | Phase::Deposed => {
+            pairing.set_phase(Phase::Deposed);
+            pairing.moment.clone_from(&step.moment);
+        }
+    }
+    pairing.generation = generation;
+    Ok(())
+}
+
+/// Whether the other product was promoted with all that clients wrote to this one. Groups without
+/// slots do not count: either product may have some that the other lacks.
+fn has_handed_over(pairing: &pb::Pairing, promoted: Option<&pb::Moment>) -> bool {
+    let Some((own, other)) = pairing.moment.as_ref().zip(promoted) else { return false };
+    let mut owners = pairing.last_writes.iter().flat_map(|it| it.positions.keys());
+    own.unix_ms == other.unix_ms
+        && owners.all(|it| own.positions.get(it) == other.positions.get(it))
+}
+
+fn check_moment(moment: &pb::Moment) -> Result<(), Refusal> {
+    let mut ids = moment.positions.values().map(|position| &position.replication_id);
+    ids.try_for_each(|id| text::check_text("replication id", id, NAME_BYTES_MAX))
+}
+
+fn end_yield(data: &mut pb::State, last_writes: &pb::Moment) -> Result<(), Refusal> {
+    in_phase(data, &[Phase::Yielding], "only a primary in a switchover can become its standby")?;
+    check_moment(last_writes)?;
+    refuse_busy(data)?;
+    let master = |group: &pb::Group| Some((group.id, group.servers.first()?.run_id.clone()));
+    let runs = data.groups.values().filter_map(master).collect();
+    for group in data.groups.values_mut() {
+        for (position, server) in group.servers.iter_mut().enumerate() {
+            // A server that was never synced may have other data.
+            if position == 0 || server.has_followed {
+                server.expendable_run.clone_from(&server.run_id);
+            }
+        }
+    }
+    let pairing = get_mut(data);
+    pairing.set_phase(Phase::Standby);
+    (pairing.hands_over, pairing.moment, pairing.runs) = (true, None, runs);
+    pairing.last_writes = Some(last_writes.clone());
+    Ok(())
+}
+
+fn promote(data: &mut pb::State, Promote { is_partial }: Promote) -> Result<(), Refusal> {
+    let phases = [Phase::Standby, Phase::Promoting, Phase::Deposed];
+    let pairing = in_phase(data, &phases, "only a standby can be promoted")?;
+    let phase = pairing.phase();
+    let has_data = pairing.moment.is_some() || phase == Phase::Deposed;
+    Refusal::unless(is_partial || has_data, Code::StandbyPhase, || {
+        "the standby has no complete copy yet. With --partial, it takes writes on the data that \
+         its servers have"
+            .into()
+    })?;
+    let pairing = get_mut(data);
+    if phase != Phase::Promoting {
+        pairing.generation += FORCED_GENERATIONS;
+    }
+    match phase {
+        // Its servers are masters still.
+        Phase::Deposed => {
+            pairing.set_phase(Phase::Primary);
+            pairing.moment = None;
+        }
+        _ => {
+            pairing.set_phase(Phase::Promoting);
+            pairing.is_partial |= is_partial;
+        }
+    }
+    Ok(())
+}
+
+fn promoted(data: &mut pb::State, step: &Promoted) -> Result<(), Refusal> {
+    in_phase(data, &[Phase::Promoting], "no promotion can be completed")?;
+    mirror::apply_pending(data)?;
+    for address in step.masters.keys() {
+        mirror::put_first(data, address)?;
+    }
+    let epoch = data.epoch + 1;
+    for group in data.groups.values_mut() {
+        (group.failover_epoch, group.stranded) = (epoch, false);
+        group.sweeps.clear();
+        for (position, server) in group.servers.iter_mut().enumerate() {
+            let pb::Server { address, datacenter, replica_reads, acknowledged, .. } =
+                server.clone();
+            let run = step.masters.get(&address).or_else(|| step.replicas.get(&address));
+            run.iter().try_for_each(|run| identity::check_run(&address, run))?;
+            let in_step = position > 0 && step.in_step.contains(&address);
+            *server = pb::Server {
+                run_id: run.unwrap_or(&server.run_id).clone(),
+                errors: server.errors,
+                incomplete: position > 0 && server.incomplete,
+                announces: server.announces,
+                in_step,
+                has_followed: in_step,
+                address,
+                datacenter,
+                replica_reads,
+                acknowledged,
+                ..pb::Server::default()
+            };
+        }
+    }
+    let pb::Pairing { peer, advertised, generation, moment, releases, .. } = get_mut(data).clone();
+    // Without a moment, the former primary keeps its data.
+    let moment = moment.filter(|_| step.is_exact);
+    let kept = pb::Pairing { peer, advertised, generation, moment, releases, ..Default::default() };
+    data.pairing = Some(kept);
+    for (address, run_id) in &step.replicas {
+        if groups::find(data, address).is_some() {
+            // A server that cannot be synced must not hold up the promotion. `status` names it.
+            let begin = pb::GroupSyncBegin { address: address.clone(), run_id: run_id.clone() };
+            let _ = sync::begin(data, &begin);
+        }
+    }
+    Ok(())
+}
+
+/// See [`crate::invariants`].
+pub(crate) fn check(data: &pb::State) -> Result<(), String> {
+    let Some(pairing) = &data.pairing else { return Ok(()) };
+    let is_sound = data.version >= version::V5
+        && Phase::try_from(pairing.phase).is_ok()
+        && pairing.peer.is_some()
+        && pairing.pending.as_ref().is_none_or(|it| mirror::check_layout(it).is_ok());
+    if is_sound { Ok(()) } else { Err("its pairing with another product".into()) }
+}

@@ -1,0 +1,126 @@
+use crate::changes::{CLUSTER, sync};
+use crate::cluster::{Cluster, address};
+use codis_proto::meta::v1 as pb;
+use codis_state::pairing::{access, layout_of, phase};
+use fastrand::Rng;
+use pb::RefusalCode as Code;
+use pb::command::Change;
+use pb::pairing::Phase;
+use pb::pairing_change::{Empty, Follow, Heard, Incomplete, Promote, Promoted};
+use pb::pairing_change::{Release, Serve, Staff, Step};
+
+const OTHER: u64 = CLUSTER + 1;
+
+fn step(step: Step) -> Change {
+    Change::PairingChange(pb::PairingChange { step: Some(step) })
+}
+
+fn peer() -> pb::Peer {
+    pb::Peer { product: "other".to_owned(), cluster: OTHER, ..Default::default() }
+}
+
+/// A moment with these offsets, by group.
+fn moment(offsets: &[(u32, u64)]) -> pb::Moment {
+    let at = |offset| pb::StreamPosition { replication_id: "a".to_owned(), offset };
+    let positions = offsets.iter().map(|(group, offset)| (*group, at(*offset))).collect();
+    pb::Moment { unix_ms: 1, positions }
+}
+
+fn release(after: u64, offsets: &[(u32, u64)], is_last: bool) -> Change {
+    let moment = Some(moment(offsets));
+    step(Step::Release(Release { after, moment, is_last, ..Default::default() }))
+}
+
+fn heard(generation: u64, moment: Option<pb::Moment>) -> Change {
+    let (cluster, generation) = (OTHER, Some(generation));
+    step(Step::Heard(Heard { cluster, generation, moment, members: Vec::new() }))
+}
+
+fn primary() -> Cluster {
+    let mut cluster = Cluster::with_groups(3);
+    cluster.ok(step(Step::Accept(peer())));
+    cluster
+}
+
+fn standby() -> Cluster {
+    let mut cluster = Cluster::with_groups(3);
+    cluster.ok(step(Step::Follow(Follow { peer: Some(peer()), ..Default::default() })));
+    cluster
+}
+
+/// Any step, with the servers and groups of a state.
+pub(crate) fn draw(rng: &mut Rng, data: &pb::State) -> Change {
+    let known = data.pairing.clone().unwrap_or_default();
+    let [one, other] = [(); 2].map(|()| format!("10.0.0.{}:6379", rng.u8(1..14)));
+    let runs = |address: String| [(address, "run".to_owned())].into();
+    step(match rng.u8(..14) {
+        0 => Step::Follow(Follow { peer: Some(peer()), ..Default::default() }),
+        1 => Step::Accept(peer()),
+        2 => Step::Forget(Empty {}),
+        3 => return heard(known.generation + rng.u64(..2), known.moment),
+        4 => {
+            Step::Staff(Staff { group: rng.u32(1..7), from_group: rng.u32(..5), spares: vec![one] })
+        }
+        5 | 6 => {
+            let mut layout = layout_of(data, data);
+            layout.slots[0].group = rng.u32(..5);
+            let (after, moment, layout) = (known.releases, Some(moment(&[(1, 1)])), Some(layout));
+            let is_last = rng.u8(..8) == 0;
+            Step::Release(Release { after, moment, layout, is_last, ..Default::default() })
+        }
+        7 => Step::Serve(Serve { runs: runs(one), reached: known.releases }),
+        8 => Step::Incomplete(Incomplete { address: one, is_incomplete: rng.bool() }),
+        9 => Step::BeginYield(Empty {}),
+        10 if rng.bool() => Step::AbortYield("why".to_owned()),
+        10 | 11 => Step::EndYield(moment(&[(1, 1)])),
+        12 => Step::Promote(Promote { is_partial: rng.bool() }),
+        _ => {
+            let (masters, replicas) = (runs(one), runs(other));
+            Step::Promoted(Promoted { masters, replicas, ..Default::default() })
+        }
+    })
+}
+
+#[test]
+fn a_primary_that_has_yielded_follows_only_a_successor_with_all_its_writes() {
+    // Group 3 has no slots, and the successor has a group 4 without any.
+    for (offsets, is_exact, wanted) in [
+        ([(1, 10), (2, 20), (4, 5)], true, pb::Access::Standby),
+        ([(1, 10), (2, 20), (4, 5)], false, pb::Access::Switching),
+        ([(1, 10), (2, 19), (3, 30)], true, pb::Access::Switching),
+    ] {
+        let (mut west, mut east) = (primary(), standby());
+        west.ok(step(Step::BeginYield(Empty {})));
+        west.ok(step(Step::EndYield(moment(&[(1, 9), (2, 20)]))));
+        west.ok(release(0, &[(1, 10), (2, 20), (3, 30)], false));
+        east.ok(release(0, &offsets, true));
+        assert_eq!(access(east.state.data()), pb::Access::Switching);
+        east.ok(step(Step::Promoted(Promoted { is_exact, ..Default::default() })));
+        assert_eq!(access(east.state.data()), pb::Access::ReadWrite);
+        let promoted = east.state.data().pairing.clone().unwrap();
+        west.ok(heard(promoted.generation, promoted.moment));
+        assert_eq!(access(west.state.data()), wanted);
+    }
+}
+
+#[test]
+fn a_primary_stops_writing_only_for_a_later_promotion() {
+    let mut cluster = primary();
+    cluster.ok(heard(0, None));
+    assert_eq!(access(cluster.state.data()), pb::Access::ReadWrite);
+    cluster.ok(heard(2, None));
+    assert_eq!(phase(cluster.state.data()), Phase::Deposed);
+    assert_eq!(access(cluster.state.data()), pb::Access::ReadOnly);
+    cluster.refused(Code::StandbyPhase, step(Step::Forget(Empty {})));
+}
+
+#[test]
+fn a_standby_has_one_sequence_of_moments_and_none_after_its_promotion() {
+    let (mut cluster, promote) = (standby(), step(Step::Promote(Promote { is_partial: false })));
+    cluster.refused(Code::Standby, sync(&address(1, 2)));
+    cluster.refused(Code::StandbyPhase, promote.clone());
+    cluster.ok(release(0, &[(1, 10)], false));
+    cluster.refused(Code::StandbyPhase, release(0, &[(1, 11)], false));
+    cluster.ok(promote);
+    cluster.refused(Code::StandbyPhase, release(1, &[(1, 11)], false));
+}

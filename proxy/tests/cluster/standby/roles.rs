@@ -1,0 +1,173 @@
+//! Promotions and switchovers.
+
+use super::{
+    Bank, Sites, await_replicas, catch_up, client, contents, has_problem, leader, number,
+    snapshots, status,
+};
+use crate::bed::{json, key_of};
+use codis_testbed::{Redis, Value, eventually};
+
+#[test]
+fn a_forced_promotion_has_one_moment_and_the_former_primary_keeps_its_later_writes() {
+    let sites = Sites::following([1, 1]);
+    let Sites { west, east, .. } = &sites;
+    let bank = Bank::open(west);
+    catch_up(east);
+    sites.cut(true);
+    let before = snapshots(east.servers.iter().flatten());
+    assert!(east.admin.refused("standby promote --force").contains("with the data of 20"));
+    let moment =
+        number(&json(&east.admin, "standby promote --force --confirm")["promoted_unix_ms"]);
+    eventually("it takes writes", || client(east).run("SET new 1") == Value::ok());
+    let promoted = Bank::transfers_at(east);
+    await_replicas(east);
+    assert_eq!(snapshots(east.servers.iter().flatten()), before);
+
+    sites.cut(false);
+    eventually("the former primary stops", || bank.thread.is_finished());
+    let (times, error) = bank.close();
+    assert!(error.and_then(|it| it.error()).is_some_and(|it| it.contains("READONLY")));
+    let least = times.iter().filter(|(_, acknowledged)| *acknowledged < moment).count();
+    let most = times.iter().filter(|(sent, _)| *sent <= moment).count();
+    assert!((least..=most).contains(&promoted), "{promoted} is not in {least}..={most}");
+    assert!(has_problem(west, "PrimaryDeposed"));
+    assert_eq!(Bank::transfers_at(west), times.len());
+
+    let said = west.admin.refused(&sites.follow_command(0));
+    assert!(said.contains("discards all that this product has written after"), "{said}");
+    let (_, wipe) = said.trim().split_once("add --wipe").expect("it names the servers");
+    west.admin.run(&format!("{} --wipe {wipe}", sites.follow_command(0)));
+    catch_up(west);
+    assert_eq!(contents(west), contents(east));
+}
+
+#[test]
+fn a_switchover_and_the_way_back_lose_no_write_and_need_no_snapshot() {
+    let sites = Sites::following([1, 1]);
+    let Sites { west, east, .. } = &sites;
+    let all = || snapshots([west, east].into_iter().flat_map(|bed| bed.servers.iter().flatten()));
+    let (before, mut transfers) = (all(), 0);
+    assert!(west.admin.refused("standby switchover --confirm").contains("run at the standby"));
+    for (from, to) in [(west, east), (east, west)] {
+        // A master goes on deleting these by itself.
+        for n in 0..100 {
+            client(from).run(&format!("SET short:{n} 1 PX {}", 1000 + 15 * n));
+        }
+        let bank = Bank::open(from);
+        catch_up(to);
+        to.admin.run("standby switchover --confirm");
+        eventually("the client is turned away", || bank.thread.is_finished());
+        let (times, error) = bank.close();
+        assert!(error.and_then(|it| it.error()).is_some_and(|it| it.contains("READONLY")));
+        transfers += times.len();
+        assert_eq!(client(to).run("INCR switchovers").error(), None);
+        assert_eq!(Bank::transfers_at(to), transfers);
+        await_replicas(to);
+        eventually("the short keys expire", || client(to).run("KEYS short:*").items().is_empty());
+        catch_up(from);
+        assert_eq!(contents(from), contents(to));
+    }
+    assert_eq!(all(), before);
+}
+
+#[test]
+fn a_switchover_is_rolled_back_if_a_proxy_of_the_primary_hangs() {
+    let mut sites = Sites::following([1, 1]);
+    sites.west.proxies.push(codis_testbed::Proxy::start(&sites.west.proxy_options().shards(1)));
+    let Sites { west, east, .. } = &sites;
+    eventually("it serves", || west.proxies[1].client().run("SET a 1") == Value::ok());
+    catch_up(east);
+    west.proxies[1].process().freeze();
+    let said = east.admin.refused("standby switchover --confirm");
+    west.proxies[1].process().thaw();
+    assert!(said.contains(&west.proxies[1].address()) || said.contains("not up to date"), "{said}");
+    eventually("the primary takes writes", || client(west).run("SET a 2") == Value::ok());
+    catch_up(east);
+    assert_eq!(client(east).run("GET a"), Value::bulk("2"));
+}
+
+#[test]
+fn a_former_leader_completes_the_moment_from_its_journal_without_the_primary() {
+    let mut sites = Sites::following([1, 3]);
+    // These servers take nothing more, because their leader reads the same stream.
+    for server in &sites.east.servers[1] {
+        server.process().freeze();
+    }
+    // More than the sockets hold, so that the rest exists only in the journal.
+    let large = vec![b'x'; 12 << 20];
+    client(&sites.west).call(&[b"SET", key_of(998).as_bytes(), &large]);
+    client(&sites.west).call(&["MSET", &key_of(1), "-5", &key_of(999), "5"]);
+    let first = || sites.east.servers[0][0].client().call(&["GET", &key_of(1)]);
+    eventually("the first group has the moment", || first() == Value::bulk("-5"));
+    sites.cut(true);
+    let east = &mut sites.east;
+    let holder = leader(east);
+    east.group.members[holder].kill();
+    east.servers[1].iter().for_each(|server| server.process().thaw());
+    eventually("the next leader lacks it", || has_problem(east, "StandbyIncomplete"));
+    east.group.members[holder].restart();
+    eventually("the former one leads", || leader(east) == holder);
+    east.admin.run("standby promote --force --confirm");
+    eventually("it takes writes", || client(east).run("SET new 1") == Value::ok());
+    assert_eq!(Bank::transfers_at(east), 5);
+}
+
+#[test]
+fn a_standby_that_has_lost_a_group_is_promoted_only_on_request() {
+    let mut sites = Sites::following([1, 1]);
+    client(&sites.west).call(&["MSET", &key_of(1), "a", &key_of(999), "b"]);
+    catch_up(&sites.east);
+    sites.cut(true);
+    let east = &mut sites.east;
+    east.servers[1].iter_mut().for_each(Redis::kill);
+    east.servers[1].iter_mut().for_each(Redis::restart);
+    eventually("it is reported", || has_problem(east, "StandbyIncomplete"));
+    assert!(client(east).call(&["GET", &key_of(999)]).error().is_some());
+    assert!(east.admin.refused("standby promote --force --confirm").contains("--partial"));
+    assert_eq!(status(east)["phase"], "PHASE_STANDBY");
+    east.admin.run("standby promote --force --partial --confirm");
+    eventually("it serves", || client(east).call(&["SET", &key_of(998), "c"]) == Value::ok());
+    assert_eq!(contents(east).len(), 2);
+}
+
+#[test]
+fn a_partial_promotion_takes_the_server_with_data_and_not_an_empty_one() {
+    let mut sites = Sites::following([1, 1]);
+    client(&sites.west).call(&["MSET", &key_of(1), "a", &key_of(999), "b"]);
+    catch_up(&sites.east);
+    let Sites { west, east, .. } = &mut sites;
+    let [reader, other] = &mut east.servers[1];
+    let snapshot = other.snapshot();
+    [&mut *reader, &mut *other].into_iter().for_each(Redis::kill);
+    west.group.members[0].kill();
+    east.group.members[0].kill();
+    reader.restart();
+    other.restart_with(Some(&snapshot));
+    east.group.members[0].restart();
+    east.admin.run("standby promote --force --partial --confirm");
+    eventually("it serves", || client(east).call(&["SET", &key_of(998), "c"]) == Value::ok());
+    assert_eq!(client(east).call(&["GET", &key_of(999)]), Value::bulk("b"));
+}
+
+#[test]
+fn the_drill_of_the_manual_leaves_the_roles_as_they_were() {
+    let sites = Sites::following([1, 1]);
+    let Sites { west, east, .. } = &sites;
+    let page = include_str!("../../../../docs/operating/standby.md");
+    let commands =
+        Vec::from_iter(page.lines().filter_map(|it| it.strip_prefix("    codis-admin --meta ")));
+    assert_eq!(commands.len(), 4);
+    for command in commands {
+        let (site, line) = command.split_once(' ').expect("it names a site");
+        let (bed, other) = if site == "\"$EAST\"" { (east, west) } else { (west, east) };
+        if line.contains("switchover") {
+            // The command waits for these only for a few seconds.
+            await_replicas(other);
+            catch_up(bed);
+        }
+        bed.admin.run(line);
+    }
+    assert_eq!(client(west).run("SET a 1"), Value::ok());
+    catch_up(east);
+    assert_eq!(client(east).run("GET a"), Value::bulk("1"));
+}
