@@ -28,6 +28,7 @@ mod releases;
 mod rules;
 mod server;
 mod shapes;
+mod sites;
 mod status;
 mod tools;
 mod traits;
@@ -41,7 +42,7 @@ use clap::Parser;
 use codis_testbed::{Network, Sandbox, beside, not_tested};
 use draw::{NameFault, Plan};
 use parking_lot::Mutex;
-use releases::Installed;
+use releases::{Installed, Release};
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
@@ -79,6 +80,9 @@ struct Options {
     /// Skip everything of a seed but the product whose machines die, which every fourth seed has
     #[arg(long)]
     only_machines: bool,
+    /// Skip everything of a seed but the primary and its standby, which every fourth seed has
+    #[arg(long)]
+    only_standby: bool,
     /// Do not fail if releases are missing, or if this machine allows no network namespace
     #[arg(long)]
     skip_missing: bool,
@@ -127,13 +131,26 @@ fn run_inside(options: &Options, installed: &Installed) -> bool {
     let (programs, folder) = (options.programs(), options.folder(options.seed));
     let (network, server) = (Rc::new(Network::new()), installed.program(plan.setup.groups[0][0]));
     let machines = || machines::run(options.seed, &network, (&programs, server), &folder);
-    let has_machines = options.seed % 4 == 3 && !options.only_names && !options.only_pressure;
+    let standby = || {
+        let releases = installed.releases().into_iter().filter(|it| *it >= Release::Redis70);
+        match fastrand::Rng::with_seed(options.seed).choice(Vec::from_iter(releases)) {
+            Some(it) => sites::run(options.seed, (&programs, installed.program(it)), &folder),
+            None => Ok("no release for a standby is installed".to_owned()),
+        }
+    };
     let result = if options.only_machines {
         machines()
+    } else if options.only_standby {
+        standby()
     } else {
         println!("{plan}");
         let history = history::run(&plan, installed, &programs, (Rc::clone(&network), &folder));
-        history.and_then(|it| Ok(if has_machines { format!("{it}; {}", machines()?) } else { it }))
+        history.and_then(|summary| match options.seed % 4 {
+            _ if options.only_names || options.only_pressure => Ok(summary),
+            1 => Ok(format!("{summary}; {}", standby()?)),
+            3 => Ok(format!("{summary}; {}", machines()?)),
+            _ => Ok(summary),
+        })
     };
     match &result {
         Ok(summary) => println!("{summary}"),
@@ -199,6 +216,7 @@ fn run_apart(options: &Options, seed: u64) -> Result<(), String> {
         .args(options.only_names.then_some("--only-names"))
         .args(options.only_pressure.then_some("--only-pressure"))
         .args(options.only_machines.then_some("--only-machines"))
+        .args(options.only_standby.then_some("--only-standby"))
         .stdin(Stdio::null())
         .stderr(history.try_clone().expect("a file can be opened twice"))
         .stdout(history)

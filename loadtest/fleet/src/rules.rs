@@ -28,6 +28,7 @@ pub(crate) enum Rule {
     Shapes,
     Names,
     Survives,
+    Standby,
 }
 
 impl Rule {
@@ -50,6 +51,9 @@ impl Rule {
             Self::Shapes => "the product takes its declared shape, and clients get no error",
             Self::Names => "outdated or failing names need no operator, and status reports them",
             Self::Survives => "the product survives what status says that it survives",
+            Self::Standby => {
+                "a standby has the moment that it names, and a switchover loses nothing"
+            }
             Self::Users => "a change of a user holds on every proxy when its command returns",
             Self::Passwords => "passwords stay secret and in force, and change without an error",
         }
