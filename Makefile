@@ -1,8 +1,8 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
-	bench-backup bench-overload bench-write-acks bench-users bench-instructions soak fleet clients fuzz \
-	proto commands settings problems metrics interfaces behaviour package fixtures
+	bench-backup bench-standby bench-overload bench-write-acks bench-users bench-instructions soak fleet \
+	clients fuzz proto commands settings problems metrics interfaces behaviour package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -61,6 +61,9 @@ bench-moves: ## Compare slot moves with Valkey: keys per second, effect on clien
 
 bench-backup: ## Compare a backup and a restore with redis-cli --rdb and a server that loads the files; five minutes
 	@scripts/bench-cluster.sh backup
+
+bench-standby: ## Measure a standby's lag, its cost beside a continuous backup, and a switchover; four minutes
+	@scripts/bench-cluster.sh standby
 
 bench-overload: ## Compare an overloaded Redis with one behind a proxy, for clients that retry; three minutes
 	@scripts/bench-cluster.sh overload

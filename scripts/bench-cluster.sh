@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make bench-meta` and its relatives: bench-cluster.sh meta|moves|failover|backup|overload
+# `make bench-meta` and its relatives: bench-cluster.sh meta|moves|failover|backup|standby|overload
 # [OPTION...]. The tables are printed and saved in bench/results/.
 # `--help` lists the options of each part.
 set -euo pipefail
