@@ -94,19 +94,21 @@ fn a_change_names_a_proxy_that_lacks_it_and_a_new_one_admits_nobody() {
     relay.set_refuse(false);
     eventually("it has the user", || lets_in(proxy, "shop secret"));
 
+    proxy.process().terminate();
+    let is_stopped = |it: &pb::Proxy| it.presence() == pb::Presence::Stopped;
+    eventually("it has stopped", || bed.state().proxies.values().all(is_stopped));
+    let ran = bed.admin.try_run("user set jobs on >secret +ping --new");
+    assert!(ran.code == Some(0) && (ran.out + &ran.err).contains(&proxy.address()));
+    assert!(bed.admin.refused("user set jobs reset --new").contains("exists"));
+    bed.proxies[0].restart();
+    let proxy = &bed.proxies[0];
+    eventually("it has that user", || lets_in(proxy, "jobs secret"));
+
     proxy.process().freeze();
     let said = bed.admin.refused("--timeout 8 user remove shop --confirm");
     assert!(said.contains(&proxy.address()), "{said}");
     proxy.process().thaw();
     eventually("it has the change", || !lets_in(proxy, "shop secret"));
-
-    let address = proxy.address();
-    proxy.process().terminate();
-    let is_stopped = |it: &pb::Proxy| it.presence() == pb::Presence::Stopped;
-    eventually("it has stopped", || bed.state().proxies.values().all(is_stopped));
-    let ran = bed.admin.try_run("user set shop on >secret +ping --new");
-    assert!(ran.code == Some(0) && (ran.out + &ran.err).contains(&address));
-    assert!(bed.admin.refused("user set shop reset --new").contains("exists"));
 }
 
 #[test]
