@@ -142,7 +142,8 @@ impl Link {
                         why: "it has ended the stream".to_owned(),
                     };
                     let supply = supply.map_err(|it| peer::failed(&address, &it))?;
-                    supply.ok_or_else(ended)?.what.into_iter().try_for_each(|what| self.take(what))?;
+                    let what = supply.ok_or_else(ended)?.what;
+                    what.into_iter().try_for_each(|what| self.take(what))?;
                     heard = Instant::now();
                 }
                 Some(Ok(finished)) = self.finishing.join_next() => finished?,
