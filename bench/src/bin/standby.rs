@@ -5,14 +5,18 @@
 use clap::Parser;
 use codis_bench::{Programs, describe_machine, median_of};
 use codis_testbed::{Client, Cluster, Redis, Relay, Value, converges, encode, even_slots};
+use rustix::process::{Pid, setpriority_process};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const ROUND_TRIP: Duration = Duration::from_millis(50);
 
+/// The lowest priority of a process.
+const NICE: i32 = 19;
+
 /// The writer sends this many SETs at a time, of values with this many bytes, to this many keys.
-const BATCH: u32 = 100;
+const BATCH: u32 = 200;
 const VALUE_BYTES: usize = 64;
 const KEYS: u32 = 100_000;
 
@@ -25,10 +29,10 @@ struct Options {
     #[arg(long, default_value_t = 50_000)]
     rate: u32,
     /// The length of each measurement, in seconds
-    #[arg(long, default_value_t = 15)]
+    #[arg(long, default_value_t = 10)]
     seconds: u64,
     /// Number of rounds; the table has medians
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 5)]
     rounds: usize,
 }
 
@@ -43,8 +47,8 @@ const ROWS: [&str; 7] = [
     "writes per second",
     "another client's SET, median, ms",
     "its 99th percentile, ms",
-    "CPU of the primary's servers and proxy, % of a core",
-    "CPU of the primary's leader, % of a core",
+    "CPU of the primary's servers and proxy, µs per write",
+    "CPU of the primary's leader, µs per write",
     "median lag, s",
     "longest lag, s; the goal is 3",
 ];
@@ -70,6 +74,21 @@ impl Product {
 
     fn client(&self) -> Client {
         self.cluster.proxies[0].client()
+    }
+
+    /// Leaves it only the CPU time that other processes do not need. A real standby has machines of
+    /// its own, and takes none from the primary's clients.
+    fn give_way(&self) {
+        let (member, proxy) = (&self.cluster.group.members[0], &self.cluster.proxies[0]);
+        let servers = self.servers.iter().map(Redis::process);
+        for process in servers.chain([member.process(), proxy.process()]) {
+            let threads = std::fs::read_dir(format!("/proc/{}/task", process.id()));
+            for thread in threads.expect("it runs").flatten() {
+                let id = thread.file_name().to_str().and_then(|id| Pid::from_raw(id.parse().ok()?));
+                // The thread may have ended.
+                let _ = setpriority_process(Some(id.expect("it is a number")), NICE);
+            }
+        }
     }
 
     /// The lag of a `backup` or a `standby`, if it is known.
@@ -155,6 +174,7 @@ fn measure(options: &Options, setup: Setup, switchovers: &mut Vec<f64>) -> [f64;
         (Product::start(&options.programs), tempfile::tempdir().expect("a folder"));
     let standby = (setup == Setup::Standby).then(|| Product::start(&options.programs));
     if let Some(standby) = &standby {
+        standby.give_way();
         let (there, here) = (primary.relay.address(), standby.relay.address());
         standby
             .cluster
@@ -180,11 +200,10 @@ fn measure(options: &Options, setup: Setup, switchovers: &mut Vec<f64>) -> [f64;
             sleep(Duration::from_millis(370));
         }
         is_over.store(true, Relaxed);
-        let cpu = |part: usize| {
-            100.0 * (primary.cpu_s()[part] - before[part]) / began.elapsed().as_secs_f64()
-        };
+        let (after, seconds) = (primary.cpu_s(), began.elapsed().as_secs_f64());
         let (rate, latencies) =
             (writer.join().expect("it writes"), prober.join().expect("it writes"));
+        let cpu = |part: usize| 1e6 * (after[part] - before[part]) / (rate * seconds);
         let [p50, p99] = [50, 99].map(|it| latencies[latencies.len() * it / 100]);
         let longest = lags.iter().copied().fold(f64::NAN, f64::max);
         [rate, p50, p99, cpu(0), cpu(1), median_of(lags), longest]
