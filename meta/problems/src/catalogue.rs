@@ -1019,9 +1019,9 @@ table! { (Severity, Effect, Remedy);
         "a standby makes no backups, so none reaches {url}. Schedule them at the primary, and end this schedule"
         "备用站点不做备份，因此没有备份写入 {url}。请在主站点安排备份，并取消此处的安排";
     SwitchoverWaits { reason } Outage WriteErrors None
-        "the switchover is not over here, and perhaps neither site takes writes: {reason}. If the other site is gone, \
-         run `codis-admin standby promote --force`"
-        "站点切换尚未结束，两个站点可能都不接受写入：{reason}。若另一站点已不存在，请运行 \
+        "the switchover is not over here, and perhaps neither site takes writes: {reason}. If the other site is gone \
+         or cannot take over, run `codis-admin standby promote --force`"
+        "站点切换尚未结束，两个站点可能都不接受写入：{reason}。若另一站点已不存在或无法接管，请运行 \
          `codis-admin standby promote --force`";
     StandbyPromotionWaits { reason } Outage WriteErrors None
         "the promotion of the standby is not over: {reason}"

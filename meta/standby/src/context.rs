@@ -41,7 +41,7 @@ pub(crate) struct Seen {
     /// What the other product has last said about itself.
     pub(crate) peer: Option<Site>,
     /// Why the link is down, or why the leader's work has failed; empty if nothing has.
-    pub(crate) trouble: String,
+    pub(crate) problem: String,
     /// At a primary.
     pub(crate) fed: Fed,
     /// At a standby.
@@ -86,11 +86,11 @@ impl Context {
         *self.seen.lock() = Seen::default();
     }
 
-    pub(crate) fn set_trouble(&self, error: &StandbyError) {
+    pub(crate) fn set_problem(&self, error: &StandbyError) {
         let (text, mut seen) = (error.to_string(), self.seen.lock());
-        if seen.trouble != text {
+        if seen.problem != text {
             tracing::warn!("the standby is held up: {text}");
-            seen.trouble = text;
+            seen.problem = text;
         }
     }
 

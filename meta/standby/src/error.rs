@@ -45,8 +45,24 @@ pub enum StandbyError {
     )]
     NotPaired,
     /// The other product has no writes for a standby.
-    #[error("the other product is not the primary now: see `codis-admin standby status` there")]
+    #[error(
+        "the other product is not the primary now: see `codis-admin standby status` there. If it \
+         was restored, repeat `codis-admin standby follow` at the standby"
+    )]
     NotPrimary,
+    /// The primary could not tell its standby about a promotion, or follow it after a switchover.
+    #[error(
+        "it cannot call the standby's members: {0}. Open that way, or name other addresses with \
+         `codis-admin standby follow --advertise`"
+    )]
+    NoWayBack(Box<Self>),
+    /// The standby may have the only copy of a group's keys.
+    #[error(
+        "group {0} has lost most of its keys at the primary, so the standby keeps its last moment. \
+         Promote it, or save the keys that you need. It goes on after `codis-admin loss \
+         acknowledge --gid {0}` at the primary"
+    )]
+    KeysLost(u32),
     /// The other product has sent something that it never should.
     #[error("the other product has sent {0}: upgrade both to the same release")]
     Protocol(&'static str),
@@ -156,6 +172,11 @@ pub enum Unfit {
     Format(u16),
     #[error("has fewer databases than the primary: set `databases {0}`, and restart it")]
     Databases(u32),
+    #[error(
+        "does not connect to the leader at {0}, and its log says why: see standby_port in the \
+         members' settings"
+    )]
+    NoLink(String),
 }
 
 impl StandbyError {

@@ -3,7 +3,7 @@
 //! ```text
 //!            primary                                         standby
 //! masters ──streams──> leader: feed ═══gRPC═══> leader: link ──> journal ──> port ──> all servers
-//! proxies <──cuts─────┘                                  └─marks─> release ─┘ (up to a moment)
+//! proxies <──cuts─────┘                                  └─moments─> release ┘ (up to a moment)
 //! ```
 //!
 //! `docs/internals/standby.md` has the design, and [`codis_state::pairing`] the phases.

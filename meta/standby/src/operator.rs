@@ -121,8 +121,8 @@ impl Standby {
         };
         let advice = match context.pairing().holder {
             holder if holder == context.node.id() => {
-                "Their servers are down, or have restarted: then only the primary can tell which \
-                 writes they have"
+                "See `codis-admin standby status` for their servers. After a restart, only the \
+                 primary can tell which writes they have"
                     .to_owned()
             }
             holder => format!("Start their servers, and member {holder}, which has received it"),
@@ -137,7 +137,9 @@ impl Standby {
     pub async fn switch_over(&self, is_dry: bool) -> Result<()> {
         let (context, state) = (&self.context, self.context.read().await?);
         let refused = |why: &str| Err(StandbyError::NoSwitchover(why.to_owned()));
-        if pairing::phase(&state) != Phase::Standby {
+        if pairing::phase(&state) == Phase::Promoting {
+            return refused("it is being promoted already: see `codis-admin standby status`");
+        } else if pairing::phase(&state) != Phase::Standby {
             return refused("a switchover is run at the standby: see `codis-admin standby status`");
         }
         // It may have become the standby only just now.
@@ -152,10 +154,12 @@ impl Standby {
             sleep(LOOK_EVERY).await;
         }
         self.refuse_incomplete().await?;
-        // The former primary would follow its evictions too.
+        // The former primary would follow evictions too. And a server that skips one of the last
+        // writes would leave both sites without writes.
+        let codes = [Code::StandbyServerSmall, Code::StandbyServerUnfit];
         let mut problems = self.status(&context.state()).into_iter().flat_map(|it| it.problems);
-        if let Some(small) = problems.find(|it| Code::StandbyServerSmall.is_of(it)) {
-            return refused(&small.text);
+        if let Some(problem) = problems.find(|it| codes.iter().any(|code| code.is_of(it))) {
+            return refused(&problem.text);
         }
         let Greeted { address, mut client, .. } = context.greet_peer().await?;
         if !is_dry {

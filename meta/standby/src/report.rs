@@ -55,14 +55,14 @@ impl Standby {
             promoted_unix_ms: promoted.map_or(0, |moment| moment.unix_ms),
             ..api::StandbyStatus::default()
         };
-        let (peer, trouble) = {
+        let (peer, problem) = {
             let seen = self.context.seen.lock();
-            (seen.peer.clone(), seen.trouble.clone())
+            (seen.peer.clone(), seen.problem.clone())
         };
         let primary = peer.filter(|site| site.phase() == Phase::Primary);
         let first = match pairing::is_standby(state) {
-            true => self.of_standby((state, pairing), primary.as_ref(), trouble, &mut status),
-            false => self.of_primary(pairing, primary.as_ref(), trouble, &mut status),
+            true => self.of_standby((state, pairing), primary.as_ref(), problem, &mut status),
+            false => self.of_primary(pairing, primary.as_ref(), problem, &mut status),
         };
         status.problems.splice(..0, first);
         Some(status)
@@ -72,7 +72,7 @@ impl Standby {
         &self,
         pairing: &pb::Pairing,
         other_primary: Option<&Site>,
-        trouble: String,
+        problem: String,
         status: &mut api::StandbyStatus,
     ) -> Option<Problem> {
         if pairing.phase() == Phase::Deposed {
@@ -91,14 +91,14 @@ impl Standby {
             Some(Phase::Deposed) => "the former primary waits for `codis-admin standby follow`",
             _ => "see `codis-admin standby status` there",
         };
-        of_link(status, &or(if status.connected { progress.trouble } else { trouble }, usual))
+        of_link(status, &or(if status.connected { progress.problem } else { problem }, usual))
     }
 
     fn of_standby(
         &self,
         (state, pairing): (&pb::State, &pb::Pairing),
         primary: Option<&Site>,
-        trouble: String,
+        problem: String,
         status: &mut api::StandbyStatus,
     ) -> Option<Problem> {
         let session = self.context.seen.lock().session.upgrade();
@@ -115,14 +115,14 @@ impl Standby {
         status.problems.extend(schedule.map(|it| problem!(StandbyBackupsPaused { url: it.url })));
         match primary.filter(|site| site.generation > pairing.generation) {
             _ if pairing.phase() == Phase::Promoting => Some(problem!(StandbyPromotionWaits {
-                reason: or(trouble, &or(held_up, "it has just begun"))
+                reason: or(problem, &or(held_up, "it has just begun"))
             })),
             Some(primary) if pairing.hands_over => Some(deposed(pairing, primary.moment.as_ref())),
             _ if pairing.hands_over => {
-                Some(problem!(SwitchoverWaits { reason: or(trouble, "it has just begun") }))
+                Some(problem!(SwitchoverWaits { reason: or(problem, "it has just begun") }))
             }
             _ if status.connected => of_link(status, &held_up),
-            _ => of_link(status, &or(trouble, "the leader is connecting")),
+            _ => of_link(status, &or(problem, "the leader is connecting")),
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::address::{self, Kind};
 use super::limits::{GROUP_ID_MAX, GROUP_SERVERS_MAX, NAME_BYTES_MAX, WRITE_ACKS_MAX};
 use super::refusal::Refusal;
-use super::{goal, identity, slots, spares, sync, text, version};
+use super::{goal, identity, pairing, slots, spares, sync, text, version};
 use codis_conventions::text::count;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -148,7 +148,10 @@ pub(super) fn remove_server(
     let group = get(data, change.group)?;
     let position = position(group, &address)?;
     refuse_promoting(group)?;
-    if position == 0 {
+    if position == 0 && group.servers.len() > 1 && pairing::is_standby(data) {
+        get_mut(data, change.group).servers.remove(0);
+        return pairing::lose_reader(data, change.group);
+    } else if position == 0 {
         Refusal::unless(group.servers.len() == 1, Code::ServerIsMaster, || {
             format!(
                 "{address} is the master of group {} and has replicas: promote one of them first, \

@@ -14,9 +14,12 @@
 //! - No barrier stays open. A proxy may have acknowledged it and then applied a later topology.
 //!   Changes that were at a barrier go back to their start.
 //! - Slots may have other owners by now, which [`recovery`] finds out.
+//! - A standby may have been promoted, which its servers show.
 
 use super::refusal::Refusal;
-use super::{actions, goal, invariants, old_versions, promotion, recovery, spares, version};
+use super::{
+    actions, goal, invariants, old_versions, pairing, promotion, recovery, spares, version,
+};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -49,7 +52,10 @@ pub(super) fn restore(
         version::V1 => old_versions::v1::merged(data, &backup),
         _ => merged(data, &backup, now),
     };
-    if let Some(check) = change.check.as_ref().filter(|_| data.version >= version::V5) {
+    pairing::restore(&mut restored, change.check.as_ref());
+    // A standby gets its slots from its primary.
+    let has_own_slots = data.version >= version::V5 && !pairing::is_standby(&restored);
+    if let Some(check) = change.check.as_ref().filter(|_| has_own_slots) {
         recovery::begin(&mut restored, &backup, check);
     }
     // A valid backup results in a valid state, but the counters of a forged one may be out of

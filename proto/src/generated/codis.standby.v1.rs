@@ -25,7 +25,7 @@ pub struct Site {
     #[prost(message, repeated, tag = "8")]
     pub servers: ::prost::alloc::vec::Vec<Capacity>,
 }
-/// What a server of a standby can load.
+/// What a server can load.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Capacity {
     #[prost(string, tag = "1")]
@@ -74,7 +74,7 @@ pub mod demand {
         pub lag_bytes: ::core::option::Option<u64>,
         /// What holds it up; empty if nothing does.
         #[prost(string, tag = "3")]
-        pub trouble: ::prost::alloc::string::String,
+        pub problem: ::prost::alloc::string::String,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum What {
@@ -105,7 +105,7 @@ pub mod supply {
         pub groups: ::prost::alloc::collections::BTreeMap<u32, u32>,
         /// Why there are no moments; empty if there are.
         #[prost(string, tag = "3")]
-        pub trouble: ::prost::alloc::string::String,
+        pub problem: ::prost::alloc::string::String,
         /// The groups that have slots.
         #[prost(uint32, repeated, tag = "4")]
         pub owners: ::prost::alloc::vec::Vec<u32>,
@@ -160,6 +160,9 @@ pub mod supply {
         /// The index of the start that they continue. If it is not set, a snapshot follows too.
         #[prost(uint32, optional, tag = "2")]
         pub start: ::core::option::Option<u32>,
+        /// What the group's master can load, and so may send. Not set if it does not say.
+        #[prost(message, optional, tag = "3")]
+        pub master: ::core::option::Option<super::Capacity>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Piece {

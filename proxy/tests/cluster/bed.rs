@@ -80,8 +80,12 @@ impl Bed {
 
     /// The same with this many members.
     pub fn of_members(members: usize) -> Self {
-        let admin = beside(Path::new(PROXY), "codis-admin");
-        Self::start_shards(MemberOptions::founders(&meta(), members), &admin, "", &[])
+        Self::of_founders(MemberOptions::founders(&meta(), members))
+    }
+
+    /// The same with these members.
+    pub fn of_founders(founders: Vec<MemberOptions>) -> Self {
+        Self::start_shards(founders, &beside(Path::new(PROXY), "codis-admin"), "", &[])
     }
 
     /// `shards` has the number of shards of each proxy.

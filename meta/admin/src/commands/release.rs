@@ -10,6 +10,7 @@ use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use meta::command::Change;
+use meta::pairing::Phase;
 use std::time::Duration;
 
 /// How long the leader may take, including the time for replicas to reconnect.
@@ -99,6 +100,14 @@ impl Session {
             return refuse(format!(
                 "group {gid}'s master is being changed, or slots move to or from it: wait until \
                  that has finished, or cancel the moves"
+            ));
+        }
+        // Members of older releases know no standbys.
+        let is_standby = self.standby_status().await.is_ok_and(|it| it.phase() == Phase::Standby);
+        if is_standby && slots.iter().any(|slot| slot.group == gid) {
+            return refuse(format!(
+                "this product is a standby, and needs group {gid} for the primary's slots: promote \
+                 it first, or replace a server with `codis-admin group add` and `group del`"
             ));
         }
         let by_rules = self.get_placement().await?.leftovers_at.contains(&gid);

@@ -92,10 +92,16 @@ impl Session {
             }
             StandbyCommand::Promote { partial, consent, .. } => {
                 let promote = What::Promote(Promote { partial });
-                self.change_standby(promote, consent, |it| loss(it, it.moment_unix_ms, partial))
-                    .await?;
+                let what = |it: &api::StandbyStatus| {
+                    format!(
+                        "this product then takes writes, {}",
+                        loss(it, it.moment_unix_ms, partial)
+                    )
+                };
+                self.change_standby(promote, consent, what).await?;
                 let status = self.await_promotion().await?;
-                self.output.said(&loss(&status, status.promoted_unix_ms, false));
+                let loss = loss(&status, status.promoted_unix_ms, false);
+                self.output.said(&format!("this product takes writes, {loss}"));
                 status
             }
             StandbyCommand::Remove { consent } => {
@@ -109,7 +115,7 @@ impl Session {
             .answer("codis.admin.v1.StandbyStatus", &status, || output::standby::whole(&status))
     }
 
-    async fn standby_status(&mut self) -> Result<api::StandbyStatus, Failure> {
+    pub(super) async fn standby_status(&mut self) -> Result<api::StandbyStatus, Failure> {
         self.client.call(api::GetStandbyRequest {}, Api::get_standby).await.map_err(explained)
     }
 
@@ -155,9 +161,7 @@ fn loss(status: &api::StandbyStatus, unix_ms: u64, is_partial: bool) -> String {
         (_, false) => format!("the data of {}", moment::text(unix_ms)),
         (_, true) => format!("the data of {}, or less in some groups", moment::text(unix_ms)),
     };
-    format!(
-        "this product takes writes, with {data}. It lacks all later writes of the one at {other}"
-    )
+    format!("with {data}. It lacks all later writes of the one at {other}")
 }
 
 fn explained(error: ClientError) -> Failure {

@@ -103,9 +103,9 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
                 return std::future::pending().await;
             }
         };
-        context.set_trouble(&error);
+        context.set_problem(&error);
         if matches!(error, StandbyError::DiskFull(_) | StandbyError::Journal { .. }) {
-            session.model.lock().trouble = error.to_string();
+            session.model.lock().problem = error.to_string();
         }
         link.close(matches!(error, StandbyError::DiskFull(_)));
         // Clients wait for the end of a switchover.
@@ -201,7 +201,7 @@ impl Link {
         for group in Vec::from_iter(self.requests.keys().copied().filter(is_gone)) {
             self.end(&mut model, group);
             self.requests.remove(&group);
-            model.groups.entry(group).or_default().trouble.clear();
+            model.groups.entry(group).or_default().problem.clear();
         }
         if let Some(missing) = owners.iter().find(|group| !is_staffed(group)) {
             // No moment can be released, so the other groups would only fill the disk.
@@ -226,8 +226,8 @@ impl Link {
         let (fed, can_reach) = (model.fed(state, group).count(), model.can_reach(state, group));
         let copy = model.groups.get(&group);
         let is_steady = copy.is_some_and(|copy| copy.is_steady());
-        // Another copy is of no use to a server that has skipped commands, or cannot read one.
-        let needs_data = model.fed(state, group).any(|(_, it)| !it.has_skipped)
+        // Another copy is of no use to a server that takes none, or cannot read the last one.
+        let needs_data = model.fed(state, group).any(|(_, it)| it.takes_data())
             && copy.is_none_or(|copy| copy.snapshot().is_none());
         let is_lost = is_steady && !can_reach && needs_data;
         request.lost_since = request.lost_since.or(Some(now)).filter(|_| is_lost);
@@ -296,7 +296,7 @@ impl Link {
         }
         model.heartbeat = Some(heartbeat);
         drop(model);
-        self.session.context.seen.lock().trouble.clear();
+        self.session.context.seen.lock().problem.clear();
     }
 
     fn take_mark(&mut self, mark: supply::Mark) -> Result<()> {
@@ -360,16 +360,16 @@ impl Link {
                 let mut model = session.model.lock();
                 self.end(&mut model, group);
                 let copy = model.groups.entry(group).or_default();
-                if copy.trouble != why {
+                if copy.problem != why {
                     tracing::info!("the primary does not send group {group} now: {why}");
-                    copy.trouble = why;
+                    copy.problem = why;
                 }
             }
         }
         Ok(())
     }
 
-    fn begin(&mut self, group: u32, Begin { position, start }: Begin) -> Result<()> {
+    fn begin(&mut self, group: u32, Begin { position, start, master }: Begin) -> Result<()> {
         let Some(request) = self.requests.get_mut(&group) else { return Ok(()) };
         let position = position.ok_or(StandbyError::Protocol("no position"))?;
         let tracks = request.open.as_mut().map(|(_, tracks)| std::mem::take(tracks));
@@ -397,7 +397,8 @@ impl Link {
         let copy = model.groups.entry(group).or_default();
         (copy.received, copy.copied_bytes) =
             (Some(Arc::clone(&track)), start.is_none().then_some(0));
-        copy.trouble.clear();
+        copy.problem.clear();
+        copy.master = master;
         (request.track, request.has_offered_server, request.lost_since) = (Some(track), true, None);
         Ok(())
     }

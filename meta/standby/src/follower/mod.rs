@@ -66,7 +66,7 @@ pub(crate) struct Session {
 pub(crate) async fn run(context: Arc<Context>) {
     loop {
         if let Err(error) = lead(&context).await {
-            context.set_trouble(&error);
+            context.set_problem(&error);
             sleep(PAUSE).await;
         }
     }
@@ -141,8 +141,9 @@ impl Session {
             clock: None,
             unstaffed: Vec::new(),
             blank: Default::default(),
+            linked: Default::default(),
             lacks_room: false,
-            trouble: String::new(),
+            problem: String::new(),
         };
         let (received, released, answered) = Default::default();
         let (port, model) = (Port::open(&context.port, state.cluster).await?, Mutex::new(model));

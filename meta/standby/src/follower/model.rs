@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
+use codis_proto::standby::v1::Capacity;
 use codis_proto::standby::v1::supply::Heartbeat;
 use codis_replication::rdb::{SHARED_VERSION_MAX, VALKEY_VERSION_MIN};
 use codis_state::pairing;
@@ -44,7 +45,9 @@ pub(super) struct GroupCopy {
     /// A server of the group is making a snapshot for the others.
     pub(super) is_copied_locally: bool,
     /// Why the primary does not send it; empty if it does.
-    pub(super) trouble: String,
+    pub(super) problem: String,
+    /// What the group's master at the primary can load, if it has said so.
+    pub(super) master: Option<Capacity>,
 }
 
 /// What a server that the leader feeds has said.
@@ -53,23 +56,42 @@ pub(super) struct Facts {
     pub(super) run_id: String,
     pub(super) position: StreamPosition,
     pub(super) has_keys: bool,
-    /// The newest RDB version that it reads.
-    pub(super) format: u16,
+    pub(super) capacity: Capacity,
     /// It has become a master at `position`.
     pub(super) is_promoted: bool,
     /// It has skipped commands, so it lacks writes whatever its position is.
     pub(super) has_skipped: bool,
+    /// It does not connect to the port, so it stays at its position.
+    pub(super) is_cut_off: bool,
     /// The bytes that it uses and its `maxmemory`, if it is beyond that.
     pub(super) excess: Option<(u64, u64)>,
 }
 
-/// Whether a server with the RDB version `own` reads a snapshot.
-pub(super) fn reads(own: u16, format: u16) -> bool {
+fn rdb_version(server: &Capacity) -> u16 {
+    u16::try_from(server.format).unwrap_or(u16::MAX)
+}
+
+/// Whether a server reads a snapshot with an RDB version.
+fn reads(server: &Capacity, format: u16) -> bool {
     let is_of_redis = format > SHARED_VERSION_MAX && format < VALKEY_VERSION_MIN;
+    let own = rdb_version(server);
     format <= own && !(is_of_redis && own >= VALKEY_VERSION_MIN)
 }
 
+/// Why a server could not load all that a master of the primary may send.
+pub(super) fn shortfall(server: &Capacity, master: &Capacity) -> Option<Unfit> {
+    if !reads(server, rdb_version(master)) {
+        return Some(Unfit::Format(rdb_version(master)));
+    }
+    (server.databases < master.databases).then_some(Unfit::Databases(master.databases))
+}
+
 impl Facts {
+    /// Whether more data would be of use to it.
+    pub(super) fn takes_data(&self) -> bool {
+        !self.has_skipped && !self.is_cut_off
+    }
+
     /// Whether it has every write that another server has.
     pub(super) fn includes(&self, other: &Self) -> bool {
         let (own, other) = (&self.position, &other.position);
@@ -79,7 +101,7 @@ impl Facts {
     }
 
     pub(super) fn reads(&self, format: u16) -> bool {
-        reads(self.format, format)
+        reads(&self.capacity, format)
     }
 }
 
@@ -118,10 +140,12 @@ pub(super) struct Model {
     /// The servers that have told the port that they have no history. After a snapshot that they
     /// could not load, INFO still shows their former one.
     pub(super) blank: BTreeSet<String>,
+    /// When each server was last connected to the port, or began to be fed.
+    pub(super) linked: BTreeMap<String, Instant>,
     /// The disk was found full, and the journal has not been cleaned since.
     pub(super) lacks_room: bool,
     /// Why the journal has last failed; empty if a moment has been released since.
-    pub(super) trouble: String,
+    pub(super) problem: String,
 }
 
 /// What a server gets that asks for the stream.
@@ -205,13 +229,16 @@ impl Model {
 
     /// Whether a server of the group has the released moment, or will have it without the primary.
     pub(super) fn can_reach(&self, state: &pb::State, group: u32) -> bool {
-        let snapshot = self.groups.get(&group).and_then(GroupCopy::snapshot);
+        let Some(copy) = self.groups.get(&group) else { return false };
         let can_load = |snapshot: Snapshot| {
             let mut fed = self.fed(state, group);
             self.is_loading(state, group)
-                || fed.any(|(_, it)| !it.has_skipped && it.reads(snapshot.format))
+                || fed.any(|(_, it)| it.takes_data() && it.reads(snapshot.format))
         };
-        self.in_step(state, group).next().is_some() || snapshot.is_some_and(can_load)
+        let released = copy.released.as_ref().map(|(_, position)| position);
+        let arrives = |facts: &Facts| !facts.is_cut_off || released == Some(&facts.position);
+        self.in_step(state, group).any(|(_, it)| arrives(it))
+            || copy.snapshot().is_some_and(can_load)
     }
 
     /// The groups with slots that cannot reach the released moment.
@@ -235,7 +262,7 @@ impl Model {
         let (_, own) = readers.clone().find(|(other, _)| *other == address)?;
         // The server for reads keeps the last good moment until another one has loaded the new one.
         let serves = state.pairing.as_ref()?.runs.get(&group) == Some(&own.run_id);
-        let has_other = readers.filter(|it| !it.1.has_skipped).any(|(other, _)| other != address);
+        let has_other = readers.filter(|it| it.1.takes_data()).any(|(other, _)| other != address);
         let is_awaited = has_other || self.is_loading(state, group);
         let waits = serves && is_awaited && self.in_step(state, group).next().is_none();
         (!waits).then_some(Offer::Snapshot(snapshot))
@@ -294,7 +321,7 @@ impl Model {
         self.heartbeat.as_ref()?;
         let of = |group: u32| {
             let copy =
-                self.groups.get(&group).filter(|it| it.is_steady() && it.trouble.is_empty())?;
+                self.groups.get(&group).filter(|it| it.is_steady() && it.problem.is_empty())?;
             let received = copy.received.as_ref()?.lock().end().offset;
             let marked = self.marks.back().and_then(|mark| mark.moment.positions.get(&group));
             let newest = received.max(marked.map_or(0, |position| position.offset));

@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 
@@ -39,6 +39,9 @@ const WRITE_MAX: Duration = Duration::from_secs(60);
 
 /// How often a server that waits for its answer is checked, and hears that the leader is alive.
 const WAIT_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often the model hears that a server is still connected.
+const NOTE_EVERY: Duration = Duration::from_millis(500);
 
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -123,11 +126,20 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
             let (mut input, mut output) = tokio::io::split(stream);
             let mut ignored = tokio::io::sink();
             tokio::select! {
+                biased;
+                never = note_link(&session, replica.address.clone()) => match never {},
                 fed = feed(&session, replica, &mut output) => fed,
                 // Its acknowledgements come only once a second, so INFO is asked instead.
                 read = tokio::io::copy(&mut input, &mut ignored) => read.map(drop),
             }
         });
+    }
+}
+
+async fn note_link(session: &Session, address: String) -> Infallible {
+    loop {
+        session.model.lock().linked.insert(address.clone(), Instant::now());
+        sleep(NOTE_EVERY).await;
     }
 }
 

@@ -7,6 +7,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_client::request;
+use codis_conventions::reserved::WAIT_KEY;
 use codis_proto::meta::v1 as pb;
 use codis_state::pairing;
 use futures_util::future::join_all;
@@ -139,5 +141,7 @@ async fn make_master(
     }
     server.take_control(context).await?;
     server.connection.call(&["REPLICAOF", "NO", "ONE"]).await?;
+    // Its label would let a leader overwrite it. A refusal is not worth a failed promotion.
+    server.connection.ask(&[request(&["DEL", WAIT_KEY])]).await?;
     Ok(())
 }

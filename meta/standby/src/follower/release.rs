@@ -69,7 +69,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         after += 1;
 
         let mut model = session.model.lock();
-        model.trouble.clear();
+        model.problem.clear();
         let owners = pairing::owners(&now);
         for ((group, track), position) in tracks.into_iter().zip(mark.moment.positions.values()) {
             let released = &mut model.groups.entry(group).or_default().released;

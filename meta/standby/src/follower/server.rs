@@ -24,7 +24,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Session;
-use super::model::{Condition, Facts, GroupCopy, NO_ID, reads, servers_of};
+use super::model::{Condition, Facts, GroupCopy, NO_ID, servers_of, shortfall};
 use crate::context::Context;
 use crate::error::Unfit;
 use crate::{Result, StandbyError, capture};
@@ -38,6 +38,9 @@ const LOGIN_USER: &str = "codis-replica";
 /// How often a server is asked while it has all that is released, and at most while it has not.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 const ASK_EVERY_MIN: Duration = Duration::from_millis(5);
+
+/// A replica without a link tries to connect every second.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 
 /// The pause before a server that has failed is asked again.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -119,13 +122,7 @@ impl Inspected {
 
     /// Refuses a server of a standby that could not load this server's data.
     pub(crate) fn fits(&self, other: &Capacity) -> Result<()> {
-        if !reads(u16::try_from(other.format).unwrap_or(u16::MAX), self.format) {
-            Err(unfit(&other.address, Unfit::Format(self.format)))
-        } else if other.databases < self.databases {
-            Err(unfit(&other.address, Unfit::Databases(self.databases)))
-        } else {
-            Ok(())
-        }
+        shortfall(other, &self.capacity()).map_or(Ok(()), |why| Err(unfit(&other.address, why)))
     }
 
     /// Its keys, without the reserved ones.
@@ -180,7 +177,9 @@ pub(super) async fn watch_all(session: Arc<Session>) -> Result<Infallible> {
             running.extract_if(.., |(address, group), _| wanted.get(address) != Some(group))
         {
             task.abort();
-            session.model.lock().servers.remove(&address);
+            let mut model = session.model.lock();
+            model.servers.remove(&address);
+            model.linked.remove(&address);
         }
         for (address, group) in wanted.clone() {
             let watcher =
@@ -226,7 +225,12 @@ impl Watcher {
     }
 
     fn publish(&self, condition: Condition) {
-        self.session.model.lock().servers.insert(self.address.clone(), (Instant::now(), condition));
+        let mut model = self.session.model.lock();
+        if !matches!(condition, Condition::Fed(_)) {
+            model.linked.remove(&self.address);
+        }
+        model.servers.insert(self.address.clone(), (Instant::now(), condition));
+        drop(model);
         self.session.answered.send_replace(());
     }
 
@@ -272,7 +276,7 @@ impl Watcher {
             let is_current = position == self.released();
             match position {
                 Some(position) => {
-                    let facts = self.facts(&info, server.format, position, is_promoted);
+                    let facts = self.facts(&info, server.capacity(), position, is_promoted);
                     self.publish(Condition::Fed(facts.clone()));
                     self.record_skips(&info, &facts).await?;
                 }
@@ -330,7 +334,7 @@ impl Watcher {
     fn facts(
         &self,
         info: &Info,
-        format: u16,
+        capacity: Capacity,
         position: pb::StreamPosition,
         is_promoted: bool,
     ) -> Facts {
@@ -344,13 +348,16 @@ impl Watcher {
             Some("noeviction") => used > max,
             _ => *used > max + max / 10,
         });
+        let linked = &mut self.session.model.lock().linked;
+        let unlinked = linked.entry(self.address.clone()).or_insert_with(Instant::now).elapsed();
         Facts {
             run_id,
             position,
             has_keys: info.keys() > 0,
-            format,
+            capacity,
             is_promoted,
             has_skipped,
+            is_cut_off: !is_promoted && unlinked > CUT_OFF_AFTER,
             excess,
         }
     }

@@ -8,21 +8,22 @@ use codis_proto::standby::v1::demand::Progress;
 use codis_raft::node::unix_ms;
 
 use super::Session;
-use super::model::{Condition, Model};
+use super::model::{Condition, Facts, GroupCopy, Model, shortfall};
+use super::port::Port;
 use crate::error::Unfit;
 
 /// Why the standby gets no further, as far as its link shows.
-fn trouble(model: &Model) -> String {
-    let of_groups = model.groups.values().map(|copy| &copy.trouble);
-    let of_primary = model.heartbeat.iter().map(|heartbeat| &heartbeat.trouble);
+fn problem(model: &Model) -> String {
+    let of_groups = model.groups.values().map(|copy| &copy.problem);
+    let of_primary = model.heartbeat.iter().map(|heartbeat| &heartbeat.problem);
     let copying = model.groups.values().filter(|copy| copy.copied_bytes.is_some()).count();
-    match [&model.trouble]
+    match [&model.problem]
         .into_iter()
         .chain(of_groups)
         .chain(of_primary)
-        .find(|trouble| !trouble.is_empty())
+        .find(|problem| !problem.is_empty())
     {
-        Some(trouble) => trouble.clone(),
+        Some(problem) => problem.clone(),
         None if copying > 0 => {
             format!("it is receiving the snapshot of {}", count(copying, "group"))
         }
@@ -31,24 +32,31 @@ fn trouble(model: &Model) -> String {
     }
 }
 
-fn of_server(model: &Model, group: u32, server: &str) -> Option<Problem> {
-    let unreadable = model.groups.get(&group).and_then(|copy| Some((copy, copy.snapshot()?)));
-    let why = match model.condition(server)? {
-        Condition::Silent | Condition::Loading => return None,
-        Condition::Unfit(why) => why.clone(),
-        Condition::Fed(facts) if facts.has_skipped => Unfit::Skipped,
-        Condition::Fed(facts) => match unreadable {
-            Some((copy, it)) if !facts.reads(it.format) && !copy.continues(&facts.position) => {
-                Unfit::Format(it.format)
-            }
-            _ => {
-                return facts
-                    .excess
-                    .map(|(used, max)| problem!(StandbyServerSmall { server, group, used, max }));
-            }
-        },
-    };
-    Some(problem!(StandbyServerUnfit { server, group, reason: format!("it {why}") }))
+/// Why a server cannot load its group's data, or could not once the primary sends it.
+fn unfit_for(copy: &GroupCopy, facts: &Facts) -> Option<Unfit> {
+    let needed = copy.snapshot().filter(|_| !copy.continues(&facts.position));
+    match needed.filter(|snapshot| !facts.reads(snapshot.format)) {
+        Some(snapshot) => Some(Unfit::Format(snapshot.format)),
+        None => shortfall(&facts.capacity, copy.master.as_ref()?),
+    }
+}
+
+fn of_server(model: &Model, port: &Port, group: u32, server: &str) -> Option<Problem> {
+    let unfit =
+        |why: &Unfit| problem!(StandbyServerUnfit { server, group, reason: format!("it {why}") });
+    let small = |(used, max): (u64, u64)| problem!(StandbyServerSmall { server, group, used, max });
+    match model.condition(server)? {
+        Condition::Silent | Condition::Loading => None,
+        Condition::Unfit(why) => Some(unfit(why)),
+        Condition::Fed(facts) if facts.has_skipped => Some(unfit(&Unfit::Skipped)),
+        Condition::Fed(facts) if facts.is_cut_off => {
+            Some(unfit(&Unfit::NoLink(format!("{}:{}", port.host, port.number))))
+        }
+        Condition::Fed(facts) => {
+            let why = model.groups.get(&group).and_then(|copy| unfit_for(copy, facts));
+            why.as_ref().map(unfit).or_else(|| facts.excess.map(small))
+        }
+    }
 }
 
 impl Session {
@@ -78,21 +86,24 @@ impl Session {
             .extend(model.unstaffed.iter().map(|group| problem!(StandbyNeedsServer { group })));
         for group in state.groups.values() {
             status.problems.extend(
-                group.servers.iter().filter_map(|it| of_server(&model, group.id, &it.address)),
+                group
+                    .servers
+                    .iter()
+                    .filter_map(|it| of_server(&model, &self.port, group.id, &it.address)),
             );
         }
-        trouble(&model)
+        problem(&model)
     }
 
     pub(super) fn progress(&self) -> Progress {
         let (state, mut status) = (self.context.state(), api::StandbyStatus::default());
-        let trouble = self.report(&state, &mut status);
+        let problem = self.report(&state, &mut status);
         // A moment that a group has lost must not reassure the primary's operators.
         let is_complete = self.incomplete(&state).is_some_and(|groups| groups.is_empty());
         Progress {
             moment_unix_ms: if is_complete { status.moment_unix_ms } else { 0 },
             lag_bytes: status.lag_bytes,
-            trouble: status.problems.into_iter().next().map_or(trouble, |problem| problem.text),
+            problem: status.problems.into_iter().next().map_or(problem, |problem| problem.text),
         }
     }
 }

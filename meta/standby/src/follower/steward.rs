@@ -135,7 +135,9 @@ fn begin_snapshots(model: &mut Model, state: &pb::State) -> Vec<(u32, (String, S
     let source = |group: u32| {
         let copy = model.groups.get(&group).filter(|it| it.is_steady() && !it.is_copied_locally)?;
         let mut fed = model.fed(state, group);
-        if copy.snapshot().is_some() || fed.all(|(_, facts)| copy.continues(&facts.position)) {
+        if copy.snapshot().is_some()
+            || fed.all(|(_, it)| it.is_cut_off || copy.continues(&it.position))
+        {
             return None;
         }
         // The server for reads comes first, so it makes the snapshot only if no other can.

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
-use super::group;
+use super::{group, refuse_loss};
 use crate::context::Context;
 use crate::{Result, Standby, StandbyError, peer};
 
@@ -46,6 +46,8 @@ pub(super) struct Feed {
     pub(super) context: Arc<Context>,
     /// The cluster id of the standby.
     pub(super) standby: u64,
+    /// The moment that it had at the start, or the time of the start.
+    since_unix_ms: u64,
     /// In the order of their priority. So a snapshot never delays the writes of other groups.
     control: mpsc::Sender<What>,
     pub(super) writes: mpsc::Sender<What>,
@@ -54,7 +56,7 @@ pub(super) struct Feed {
     /// How far each group has been sent, if it needs no more of a snapshot.
     pub(super) sent: Mutex<BTreeMap<u32, pb::StreamPosition>>,
     /// Why the last cut has failed; empty if it has not.
-    trouble: Mutex<String>,
+    problem: Mutex<String>,
 }
 
 /// Whether the product has writes for this standby.
@@ -92,10 +94,20 @@ impl Standby {
         let threads = context.threads()?;
         let [(control, first), (writes, second), (snapshots, third)] =
             [QUEUED_MAX; 3].map(mpsc::channel);
-        let (sent, trouble) = Default::default();
+        let (sent, problem) = Default::default();
         let snapshot_turns = Semaphore::new(snapshots_max());
-        let feed =
-            Feed { context, standby, control, writes, snapshots, snapshot_turns, sent, trouble };
+        let since_unix_ms = caller.moment.map_or_else(unix_ms, |moment| moment.unix_ms);
+        let feed = Feed {
+            context,
+            standby,
+            since_unix_ms,
+            control,
+            writes,
+            snapshots,
+            snapshot_turns,
+            sent,
+            problem,
+        };
         threads.spawn(Arc::new(feed).run(demands));
         let mut queues = [first, second, third];
         Ok(Box::pin(poll_fn(move |cx| {
@@ -137,6 +149,8 @@ impl Feed {
                     self.sent.lock().remove(&want.group);
                     by_group.insert(want.group, tasks.spawn(group::send(Arc::clone(self), want)));
                 }
+                // After a switchover, the caller is no standby any more.
+                Some(demand::What::Progress(_)) if pairing::is_standby(&self.context.state()) => {}
                 Some(demand::What::Progress(progress)) => {
                     self.context.seen.lock().fed.progress = Some(progress);
                 }
@@ -159,7 +173,7 @@ impl Feed {
             let heartbeat = Heartbeat {
                 unix_ms: unix_ms(),
                 groups: sizes.filter(|(_, size)| *size > 0).collect(),
-                trouble: self.trouble.lock().clone(),
+                problem: self.problem.lock().clone(),
                 owners: groups_with_slots(&state).into_iter().collect(),
             };
             self.send(What::Heartbeat(heartbeat)).await;
@@ -188,7 +202,7 @@ impl Feed {
                 continue;
             } else {
                 let cut = self.cut().await;
-                *self.trouble.lock() =
+                *self.problem.lock() =
                     cut.as_ref().err().map(ToString::to_string).unwrap_or_default();
                 cut.map_or((None, state), |(moment, after)| (Some(moment), after))
             };
@@ -219,10 +233,12 @@ impl Feed {
 
     /// A moment, and the primary's state just after it.
     async fn cut(&self) -> Result<(pb::Moment, Arc<pb::State>)> {
+        refuse_loss(&self.context.state(), self.since_unix_ms)?;
         // Groups without slots have no writes of clients, so any position is one of the moment.
         let others = self.sent.lock().clone();
         let cut = cut_after(&self.context.product, unix_ms().saturating_sub(CUT_LEAD_MS)).await?;
         let after = self.context.read().await?;
+        refuse_loss(&after, self.since_unix_ms)?;
         if !cut.fits(&after) || pairing::is_standby(&after) {
             return Err(codis_backup::BackupError::from(
                 "the topology has just changed".to_owned(),

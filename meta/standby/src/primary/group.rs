@@ -10,6 +10,7 @@ use codis_backup::capture::{Begun, ServerConnection, View, continuation};
 use codis_client::{Follower, Socket, Timeouts};
 use codis_conventions::info::Position;
 use codis_proto::meta::v1 as pb;
+use codis_proto::standby::v1::Capacity;
 use codis_proto::standby::v1::demand::{Start, Want};
 use codis_proto::standby::v1::supply::{self, Begin, OfGroup, Piece, SnapshotEnd, of_group::What};
 use codis_replication::LinkEvent;
@@ -18,6 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use super::feed::Feed;
 use crate::capture::{self, PIECE_BYTES_MAX, SnapshotReader};
+use crate::follower::Inspected;
 use crate::{Result, StandbyError};
 
 /// For how long a master may have to keep writes for a link that is behind. That costs it memory.
@@ -30,6 +32,8 @@ struct Sender<'a> {
     feed: &'a Feed,
     group: u32,
     serial: u64,
+    /// What the master can load. The standby warns if its own servers can load less.
+    master: Option<Capacity>,
 }
 
 fn master_of(state: &pb::State, group: u32) -> Option<(&str, &str)> {
@@ -39,7 +43,8 @@ fn master_of(state: &pb::State, group: u32) -> Option<(&str, &str)> {
 
 /// Serves a request until it fails, and then tells the standby why.
 pub(super) async fn send(feed: Arc<Feed>, Want { group, serial, starts }: Want) {
-    let (sender, state) = (Sender { feed: &feed, group, serial }, feed.context.state());
+    let state = feed.context.state();
+    let mut sender = Sender { feed: &feed, group, serial, master: None };
     let replaced = feed.context.until(|now| master_of(now, group) != master_of(&state, group));
     let error = tokio::select! {
         Err(error) = sender.send(&state, &starts) => error,
@@ -70,9 +75,12 @@ impl Sender<'_> {
         Ok(master)
     }
 
-    async fn send(&self, state: &pb::State, starts: &[Start]) -> Result<Infallible> {
+    async fn send(&mut self, state: &pb::State, starts: &[Start]) -> Result<Infallible> {
         let product = &*self.feed.context.product;
         let mut master = self.connect(state).await?;
+        // A master that refuses CONFIG can still be followed.
+        let inspected = Inspected::at(&self.feed.context, &master.address).await;
+        self.master = inspected.ok().map(|it| it.capacity());
         let (sockets, info) = (master.for_follower(product).await?, master.replication().await?);
         let continued = (0..).zip(starts).find_map(|(index, start)| {
             let pb::StreamPosition { replication_id: id, offset } = start.position.as_ref()?;
@@ -99,7 +107,8 @@ impl Sender<'_> {
         let follower = follower.map_err(|error| master.failed(error))?;
         let position =
             Some(pb::StreamPosition { replication_id: follower.link.id().into(), offset });
-        let _ = self.feed.writes.send(self.message(What::Begin(Begin { position, start }))).await;
+        let begin = Begin { position, start, master: self.master.clone() };
+        let _ = self.feed.writes.send(self.message(What::Begin(begin))).await;
         Ok(follower)
     }
 

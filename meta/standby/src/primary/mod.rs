@@ -18,20 +18,22 @@ use codis_proto::standby::v1::Site;
 use codis_proto::standby::v1::demand::Progress;
 use codis_state::pairing;
 use futures_util::future::join_all;
+use pb::data_loss::Extent;
 use pb::pairing::Phase;
 use pb::pairing_change::Step;
 use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
 use crate::follower::Inspected;
-use crate::{Result, Standby, peer};
+use crate::peer::Greeted;
+use crate::{Result, Standby, StandbyError, peer};
 pub use feed::Supplies;
 
 /// How often a primary calls a peer that does not follow it.
 const GREET_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a new standby waits for the masters to be asked.
-const MASTERS_MAX: Duration = Duration::from_secs(4);
+/// How long a standby's call waits for the masters, and for a call in the other direction.
+const CHECKS_MAX: Duration = Duration::from_secs(4);
 
 /// What a primary knows about its standby.
 #[derive(Debug, Default)]
@@ -53,35 +55,64 @@ async fn keep_greeting(context: &Context) {
         let is_fed = context.seen.lock().fed.feed.is_some();
         if !is_fed && pairing::phase(&context.state()) == Phase::Primary {
             match context.greet_peer().await {
-                Ok(_) => context.seen.lock().trouble.clear(),
-                Err(error) => context.set_trouble(&error),
+                Ok(_) => context.seen.lock().problem.clear(),
+                Err(error) => context.set_problem(&error),
             }
         }
         sleep(GREET_EVERY).await;
     }
 }
 
+/// Refuses to replace a standby's data of `moment_unix_ms` if a group has lost most of its keys
+/// since. A smaller loss is not worth a standby that falls behind in all groups.
+fn refuse_loss(state: &pb::State, moment_unix_ms: u64) -> Result<()> {
+    let is_large = |loss: &pb::DataLoss| match loss.keys {
+        Some(keys) => keys.after < keys.before.div_ceil(2),
+        None => loss.extent() == Extent::All,
+    };
+    let loss = state.losses.iter().find(|loss| loss.unix_ms > moment_unix_ms && is_large(loss));
+    loss.map_or(Ok(()), |loss| Err(StandbyError::KeysLost(loss.group)))
+}
+
+/// Checks that the site which calls can be called at `addresses`.
+async fn check_way_back(context: &Context, caller: &Site, addresses: &[String]) -> Result<()> {
+    let greeted = timeout(CHECKS_MAX, context.greet(addresses)).await;
+    let error = match greeted.unwrap_or_else(|_| Err(peer::silent(&addresses.join(", ")))) {
+        Ok(it) if peer::cluster_of(&it.site) == peer::cluster_of(caller) => return Ok(()),
+        Ok(Greeted { address, .. }) => {
+            StandbyError::Unreachable { address, why: "another product answers there".to_owned() }
+        }
+        Err(error) => error,
+    };
+    Err(StandbyError::NoWayBack(Box::new(error)))
+}
+
 impl Standby {
     /// Answers `Join`.
     ///
     /// # Errors
-    /// This product is no primary, or has another standby, or the caller cannot load its data.
+    /// This product is no primary, or has another standby, or cannot call the caller. Or that
+    /// cannot load its data.
     pub async fn joined(&self, caller: &Site) -> Result<Site> {
         let state = self.context.read().await?;
+        let advertised = caller.product.clone().unwrap_or_default().addresses;
+        let addresses = if advertised.is_empty() { caller.members.clone() } else { advertised };
+        let standby = peer::reached_at(caller, addresses);
+        let step = Step::Accept(standby.clone());
+        // Members of an older release must not get a change that they cannot read.
+        self.context.try_step(step.clone()).await?;
         let masters = state.groups.values().filter_map(|group| group.servers.first());
         let inspect = |it: &pb::Server| {
             let address = it.address.clone();
-            timeout(MASTERS_MAX, async move { Inspected::at(&self.context, &address).await })
+            timeout(CHECKS_MAX, async move { Inspected::at(&self.context, &address).await })
         };
+        let way_back = check_way_back(&self.context, caller, &standby.addresses);
+        let (masters, way_back) = tokio::join!(join_all(masters.map(inspect)), way_back);
         // The standby's status shows later what a master that cannot be asked would have shown.
-        for master in join_all(masters.map(inspect)).await.into_iter().flatten().flatten() {
+        for master in masters.into_iter().flatten().flatten() {
             caller.servers.iter().try_for_each(|server| master.fits(server))?;
         }
-        let advertised = caller.product.clone().unwrap_or_default().addresses;
-        let addresses = if advertised.is_empty() { caller.members.clone() } else { advertised };
-        let step = Step::Accept(peer::reached_at(caller, addresses));
-        // Members of an older release must not get a change that they cannot read.
-        self.context.try_step(step.clone()).await?;
+        way_back?;
         Ok(self.context.site(&*self.context.step(step).await?))
     }
 }

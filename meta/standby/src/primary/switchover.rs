@@ -18,6 +18,7 @@ use pb::pairing_change::{Empty, Step};
 use tokio::time::{sleep, timeout};
 
 use super::feed::moment_of;
+use super::{check_way_back, refuse_loss};
 use crate::context::Context;
 use crate::follower::Inspected;
 use crate::{Result, Standby, StandbyError};
@@ -82,6 +83,9 @@ impl Standby {
         if pairing::phase(&state) == Phase::Primary {
             // Whatever is known to fail must fail before any client waits.
             context.try_step(Step::BeginYield(Empty {})).await?;
+            refuse_loss(&state, caller.moment.as_ref().map_or(0, |moment| moment.unix_ms))?;
+            let standby = context.pairing().peer.unwrap_or_default();
+            check_way_back(context, caller, &standby.addresses).await?;
             let lost = state.proxies.values().filter(|it| it.presence() == pb::Presence::Lost);
             unreached(&state, &Vec::from_iter(lost.map(|proxy| proxy.token.clone())))?;
             let owners = groups_with_slots(&state);

@@ -190,6 +190,13 @@ pub(super) fn put_first(data: &mut pb::State, address: &str) -> Result<u32, Refu
     Ok(group)
 }
 
+/// Lets a group's reads wait for the leader's choice, after its first server has left.
+pub(crate) fn lose_reader(data: &mut pb::State, group: u32) -> Result<(), Refusal> {
+    let next = groups::get_with_master(data, group)?.servers[0].address.clone();
+    get_mut(data).runs.remove(&group);
+    put_first(data, &next).map(drop)
+}
+
 pub(super) fn apply_pending(data: &mut pb::State) -> Result<(), Refusal> {
     let Some(pending) = get_mut(data).pending.take() else { return Ok(()) };
     let pb::Layout { slots, placement } = adapted(data, &pending)?;

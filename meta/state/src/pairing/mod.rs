@@ -24,7 +24,7 @@ use crate::limits::NAME_BYTES_MAX;
 use crate::refusal::Refusal;
 use crate::{goal, groups, identity, sync, text, version};
 
-pub(crate) use mirror::is_changing;
+pub(crate) use mirror::{is_changing, lose_reader};
 pub use mirror::{layout_of, owners};
 
 /// How many addresses of the other product are kept.
@@ -393,6 +393,30 @@ fn promoted(data: &mut pb::State, step: &Promoted) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+/// Corrects the role in a state that is restored from a backup.
+pub(crate) fn restore(data: &mut pb::State, check: Option<&pb::RestoreCheck>) {
+    if !is_standby(data) {
+        return;
+    }
+    let mut was_promoted = false;
+    for group in data.groups.values_mut() {
+        for server in &mut group.servers {
+            // It may have taken writes since.
+            server.expendable_run.clear();
+            // A standby admits no master.
+            let marks = check.and_then(|check| check.servers.get(&server.address));
+            was_promoted |= marks.is_some_and(|it| it.is_master && it.admitted_for == group.id);
+        }
+    }
+    if was_promoted {
+        let is_counted = phase(data) == Phase::Promoting;
+        let pb::Pairing { peer, advertised, generation, releases, .. } = get_mut(data).clone();
+        let generation = generation + if is_counted { 0 } else { SWITCHOVER_GENERATIONS };
+        let kept = pb::Pairing { peer, advertised, generation, releases, ..Default::default() };
+        data.pairing = Some(kept);
+    }
 }
 
 /// See [`crate::invariants`].

@@ -1,9 +1,8 @@
 //! A standby follows its primary, whatever happens at either site.
 
 use super::{Bank, Sites, catch_up, client, contents, has_problem, leader, snapshots, status};
-use crate::authority::{Authority, Identity};
-use crate::bed::{Bed, expect_failovers, json, key_of, meta, operator};
-use codis_testbed::{MemberGroup, MemberOptions, Redis, Value, eventually, http_get, metric_sum};
+use crate::bed::{Bed, expect_failovers, json, key_of};
+use codis_testbed::{Redis, Value, eventually, http_get, metric_sum};
 
 fn is_read_only(reply: &Value) -> bool {
     reply.error().is_some_and(|error| error.contains("READONLY"))
@@ -215,49 +214,36 @@ fn a_backlog_follows_the_servers_memory_and_is_restored_without_a_standby() {
 }
 
 #[test]
-fn servers_that_cannot_hold_the_primarys_data_are_refused() {
-    let sites = Sites::start([1, 1]);
-    let (east, follow) = (&sites.east, sites.follow_command(1));
-    let args = codis_testbed::split_words("--databases 4");
-    let few = Redis::start_with(codis_testbed::RedisOptions { args, ..Default::default() });
-    east.admin.run("group create --gid 9");
-    east.admin.run(&format!("group add --gid 9 --addr {}", few.address()));
-    assert!(east.admin.refused(&follow).contains("set `databases 16`"));
-    east.admin.run(&format!("group del --gid 9 --addr {} --confirm", few.address()));
-    east.admin.run(&follow);
+fn a_standby_keeps_the_keys_that_a_group_of_the_primary_has_lost() {
+    let mut sites = Sites::following([1, 1]);
+    let Sites { west, east, .. } = &mut sites;
+    for n in 0..100 {
+        client(west).run(&format!("SET key:{n} {n}"));
+    }
     catch_up(east);
-    assert!(east.admin.refused("standby promote --force --partial --confirm").contains("answers"));
-    east.servers[0][0].client().run("CONFIG SET maxmemory 1");
-    eventually("it is reported", || has_problem(east, "StandbyServerSmall"));
-    assert!(east.admin.refused("standby switchover --confirm").contains("would evict"));
+    let kept = contents(east);
+    west.servers[0].iter_mut().for_each(Redis::kill);
+    west.servers[0].iter_mut().for_each(Redis::restart);
+    for bed in [&*east, &*west] {
+        eventually("it says why", || status(bed).to_string().contains("loss acknowledge --gid 1"));
+    }
+    assert_eq!(contents(east), kept);
+    assert!(!has_problem(east, "StandbyIncomplete"));
+    west.admin.run("loss acknowledge --gid 1");
+    catch_up(east);
+    assert_eq!(contents(east), contents(west));
+    assert!(contents(east).len() < 70);
 }
 
 #[test]
-fn the_link_has_tls_and_a_password_of_its_own() {
-    let authorities = [Authority::new(), Authority::new()];
-    let site = |own: usize, password: &str, link: &str| {
-        let Identity { certificate, key } = authorities[own].sign("member");
-        let member = MemberOptions::alone(&meta())
-            .set(&format!("tls_certificate = {certificate:?}\ntls_key = {key:?}"))
-            .set(&format!("standby_tls_ca = {:?}", authorities[1 - own].ca()))
-            .set(&format!("product_auth = {password:?}\nstandby_auth = {link:?}"));
-        let group = MemberGroup::start(vec![member]);
-        let admin =
-            operator(&group.addresses()).with_ca(&authorities[own].ca()).with_auth(password);
-        (group, admin)
-    };
-    let ((primary, west), (_group, east)) = (site(0, "west", "link"), site(1, "east", "link"));
-    let servers = ["west", "east"].map(Redis::start_with_password);
-    for (admin, server) in [&west, &east].into_iter().zip(&servers) {
-        admin.run(&format!("create {} --replicas 0 --confirm", server.address()));
-    }
-    servers[0].client().run("SET a 1");
-    let follow = format!("standby follow --primary {} --confirm", primary.addresses()[0]);
-    let (_stranger, stranger) = site(1, "other", "wrong");
-    assert!(stranger.refused(&follow).contains("standby_auth"));
-    east.run(&follow);
-    eventually("it follows", || servers[1].client().run("GET a") == Value::bulk("1"));
-    let (_second, second) = site(1, "other", "link");
-    assert!(second.refused(&follow).contains("standby remove"));
-    assert!(west.refused(&follow).contains("certificate"));
+fn the_server_for_reads_can_leave_its_group() {
+    let sites = Sites::following([1, 1]);
+    let Sites { west, east, .. } = &sites;
+    client(west).call(&["SET", &key_of(1), "a"]);
+    catch_up(east);
+    assert!(east.admin.refused("group release --gid 1 --confirm").contains("promote it first"));
+    let reader = &east.state().groups[&1].servers[0].address;
+    east.admin.run(&format!("group del --gid 1 --addr {reader} --confirm"));
+    client(west).call(&["SET", &key_of(1), "b"]);
+    eventually("it is served", || client(east).call(&["GET", &key_of(1)]) == Value::bulk("b"));
 }

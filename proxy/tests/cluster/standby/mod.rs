@@ -1,10 +1,11 @@
 //! Tests a primary and its standby: two complete clusters, with a relay in each direction.
 
 mod following;
+mod machines;
 mod roles;
 
-use crate::bed::{Bed, info, json, key_of};
-use codis_testbed::{Client, Redis, Relay, Value, eventually};
+use crate::bed::{Bed, info, json, key_of, meta};
+use codis_testbed::{Client, MemberOptions, Redis, Relay, Value, eventually};
 use serde_json::Value as Json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -30,9 +31,13 @@ struct Sites {
 
 impl Sites {
     /// Both have replicas, and this many members.
-    fn start([west, east]: [usize; 2]) -> Self {
-        let start = |members| {
-            let mut bed = Bed::of_members(members);
+    fn start(members: [usize; 2]) -> Self {
+        Self::of(members.map(|count| MemberOptions::founders(&meta(), count)))
+    }
+
+    fn of([west, east]: [Vec<MemberOptions>; 2]) -> Self {
+        let start = |founders| {
+            let mut bed = Bed::of_founders(founders);
             bed.proxies.push(codis_testbed::Proxy::start(&bed.proxy_options().shards(1)));
             for server in bed.servers.iter().flatten() {
                 server.client().run("CONFIG SET repl-diskless-sync-delay 0");

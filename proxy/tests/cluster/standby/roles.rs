@@ -4,7 +4,7 @@ use super::{
     Bank, Sites, await_replicas, catch_up, client, contents, has_problem, leader, number,
     snapshots, status,
 };
-use crate::bed::{json, key_of};
+use crate::bed::{Bed, json, key_of};
 use codis_testbed::{Redis, Value, eventually};
 
 #[test]
@@ -55,7 +55,7 @@ fn a_switchover_and_the_way_back_lose_no_write_and_need_no_snapshot() {
         }
         let bank = Bank::open(from);
         catch_up(to);
-        to.admin.run("standby switchover --confirm");
+        assert!(!to.admin.run("standby switchover --confirm").contains("s behind the primary"));
         eventually("the client is turned away", || bank.thread.is_finished());
         let (times, error) = bank.close();
         assert!(error.and_then(|it| it.error()).is_some_and(|it| it.contains("READONLY")));
@@ -170,4 +170,50 @@ fn the_drill_of_the_manual_leaves_the_roles_as_they_were() {
     assert_eq!(client(west).run("SET a 1"), Value::ok());
     catch_up(east);
     assert_eq!(client(east).run("GET a"), Value::bulk("1"));
+}
+
+#[test]
+fn a_standby_that_the_primary_cannot_call_does_not_follow_and_does_not_take_over() {
+    let sites = Sites::start([1, 1]);
+    let (east, way_back) = (&sites.east, &sites.relays[1][0]);
+    way_back.set_refuse(true);
+    assert!(east.admin.refused(&sites.follow_command(1)).contains("--advertise"));
+    assert_eq!(status(&sites.west)["peer"], serde_json::Value::Null);
+    way_back.set_refuse(false);
+    east.admin.run(&sites.follow_command(1));
+    catch_up(east);
+    way_back.set_refuse(true);
+    assert!(east.admin.refused("standby switchover --confirm").contains("--advertise"));
+    assert_eq!(client(&sites.west).run("SET a 1"), Value::ok());
+}
+
+#[test]
+fn a_restored_metadata_group_has_the_role_that_its_servers_show() {
+    let mut sites = Sites::following([1, 1]);
+    let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
+    let file = folder.path().join("backup").display().to_string();
+    sites.east.admin.run(&format!("meta backup {file}"));
+    let restore = |east: &mut Bed| {
+        east.group.members[0].kill();
+        std::fs::remove_dir_all(east.group.members[0].data_dir()).expect("it is there");
+        east.group.members[0].restart();
+        east.proxies[0] = codis_testbed::Proxy::launch(&east.proxy_options().shards(1));
+        east.admin.run(&format!("meta restore {file} --confirm"));
+    };
+    let Sites { west, east, .. } = &mut sites;
+    client(west).run("SET a 1");
+    catch_up(east);
+    restore(east);
+    catch_up(east);
+    assert_eq!(contents(east), contents(west));
+
+    east.admin.run("standby switchover --confirm");
+    assert_eq!(client(east).run("SET a 2"), Value::ok());
+    await_replicas(east);
+    restore(east);
+    assert_eq!(status(east)["phase"], "PHASE_PRIMARY");
+    eventually("it serves", || east.proxies[0].admin("/healthz").status == 200);
+    eventually("it takes writes", || client(east).run("INCR a") == Value::Integer(3));
+    catch_up(west);
+    assert_eq!(contents(east), contents(west));
 }
