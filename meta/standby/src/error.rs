@@ -58,8 +58,8 @@ pub enum StandbyError {
     NoWayBack(Box<Self>),
     /// The standby may have the only copy of a group's keys.
     #[error(
-        "group {0} has lost most of its keys at the primary, so the standby keeps its last moment. \
-         Promote it, or save the keys that you need. It goes on after `codis-admin loss \
+        "group {0} may have lost most of its keys at the primary, so the standby keeps its last \
+         moment. Promote it, or save the keys that you need. It goes on after `codis-admin loss \
          acknowledge --gid {0}` at the primary"
     )]
     KeysLost(u32),

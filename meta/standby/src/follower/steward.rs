@@ -60,7 +60,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
 async fn serve(session: &Session) -> Result<()> {
     let state = session.context.state();
     let Some(pairing) = &state.pairing else { return Ok(()) };
-    let (runs, reached) = {
+    let (runs, reached, has_served) = {
         let model = session.model.lock();
         let changed = |group: &pb::Group| {
             let (address, facts) = model.reader(&state, group.id)?;
@@ -68,12 +68,13 @@ async fn serve(session: &Session) -> Result<()> {
                 && pairing.runs.get(&group.id) == Some(&facts.run_id);
             (!is_known).then(|| (address.to_owned(), facts.run_id.clone()))
         };
-        (state.groups.values().filter_map(changed).collect(), model.newest_reached(&state))
+        let runs = state.groups.values().filter_map(changed).collect();
+        (runs, model.newest_reached(&state), model.reached.is_some())
     };
     let step = Serve { runs, reached: reached.unwrap_or(0) };
     let ends_pending = pairing.pending.is_some() && step.reached >= pairing.pending_since;
     // The first reads are served when all groups have their data.
-    let may_serve = !pairing.runs.is_empty() || reached.is_some();
+    let may_serve = has_served || !pairing.runs.is_empty() || reached.is_some();
     let has_news = may_serve && !step.runs.is_empty() || ends_pending;
     if has_news {
         match session.context.step(Step::Serve(step)).await {
@@ -96,7 +97,8 @@ fn take_unused(model: &mut Model, state: &pb::State) -> Vec<PathBuf> {
     let absent_bytes = if std::mem::take(&mut model.lacks_room) { 0 } else { ABSENT_BYTES };
     for (group, copy) in model.groups.iter().filter(|(_, copy)| !copy.is_copied_locally) {
         let Some((track, released)) = &copy.released else { continue };
-        let offsets = Vec::from_iter(model.in_step(state, *group).map(|it| it.1.position.offset));
+        let following = model.in_step(state, *group).filter(|(_, facts)| !facts.is_cut_off);
+        let offsets = Vec::from_iter(following.map(|(_, facts)| facts.position.offset));
         let is_anyone_absent = offsets.len() < servers_of(state, *group).len();
         let lowest = offsets.iter().min().unwrap_or(&released.offset);
         let start = lowest.saturating_sub(if is_anyone_absent { absent_bytes } else { 0 });
@@ -141,7 +143,9 @@ fn begin_snapshots(model: &mut Model, state: &pb::State) -> Vec<(u32, (String, S
             return None;
         }
         // The server for reads comes first, so it makes the snapshot only if no other can.
-        let (address, _) = model.in_step(state, group).filter(|it| !it.1.is_promoted).last()?;
+        let sources =
+            model.in_step(state, group).filter(|(_, it)| !it.is_promoted && !it.is_cut_off);
+        let (address, _) = sources.last()?;
         Some((group, (address.to_owned(), Arc::clone(&copy.released.as_ref()?.0))))
     };
     let sources = Vec::from_iter(state.groups.keys().copied().filter_map(source));

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
-use super::{group, refuse_loss};
+use super::group;
 use crate::context::Context;
 use crate::{Result, Standby, StandbyError, peer};
 
@@ -46,8 +46,8 @@ pub(super) struct Feed {
     pub(super) context: Arc<Context>,
     /// The cluster id of the standby.
     pub(super) standby: u64,
-    /// The moment that it had at the start, or the time of the start.
-    since_unix_ms: u64,
+    /// Its newest moment. If it has none, the time at which this stream began.
+    pub(super) moment_unix_ms: Mutex<u64>,
     /// In the order of their priority. So a snapshot never delays the writes of other groups.
     control: mpsc::Sender<What>,
     pub(super) writes: mpsc::Sender<What>,
@@ -96,11 +96,11 @@ impl Standby {
             [QUEUED_MAX; 3].map(mpsc::channel);
         let (sent, problem) = Default::default();
         let snapshot_turns = Semaphore::new(snapshots_max());
-        let since_unix_ms = caller.moment.map_or_else(unix_ms, |moment| moment.unix_ms);
+        let moment_unix_ms = caller.moment.map_or_else(unix_ms, |it| it.unix_ms).into();
         let feed = Feed {
             context,
             standby,
-            since_unix_ms,
+            moment_unix_ms,
             control,
             writes,
             snapshots,
@@ -206,11 +206,12 @@ impl Feed {
                     cut.as_ref().err().map(ToString::to_string).unwrap_or_default();
                 cut.map_or((None, state), |(moment, after)| (Some(moment), after))
             };
-            if moment.is_some() {
+            if let Some(moment) = moment {
+                *self.moment_unix_ms.lock() = moment.unix_ms;
                 let (layout, is_last) = (pairing::layout_of(&before, &after), has_yielded(&after));
                 let users = last.as_ref().is_none_or(|(_, state)| state.users != after.users);
                 let mark = Mark {
-                    moment,
+                    moment: Some(moment),
                     layout: last.as_ref().is_none_or(|it| it.0 != layout).then(|| layout.clone()),
                     users: users.then(|| pb::UserList { users: after.users.clone() }),
                     is_last,
@@ -233,12 +234,10 @@ impl Feed {
 
     /// A moment, and the primary's state just after it.
     async fn cut(&self) -> Result<(pb::Moment, Arc<pb::State>)> {
-        refuse_loss(&self.context.state(), self.since_unix_ms)?;
         // Groups without slots have no writes of clients, so any position is one of the moment.
         let others = self.sent.lock().clone();
         let cut = cut_after(&self.context.product, unix_ms().saturating_sub(CUT_LEAD_MS)).await?;
         let after = self.context.read().await?;
-        refuse_loss(&after, self.since_unix_ms)?;
         if !cut.fits(&after) || pairing::is_standby(&after) {
             return Err(codis_backup::BackupError::from(
                 "the topology has just changed".to_owned(),

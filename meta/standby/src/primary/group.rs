@@ -18,6 +18,7 @@ use codis_state::pairing;
 use tokio::time::{Instant, timeout};
 
 use super::feed::Feed;
+use super::losses;
 use crate::capture::{self, PIECE_BYTES_MAX, SnapshotReader};
 use crate::follower::Inspected;
 use crate::{Result, StandbyError};
@@ -120,8 +121,11 @@ impl Sender<'_> {
     /// Sends the stream from now on, and a snapshot beside it.
     async fn send_anew(&self, state: &pb::State) -> Result<Infallible> {
         let product = &*self.feed.context.product;
+        losses::await_record(&self.feed.context, self.group).await;
         let turn = self.feed.snapshot_turns.acquire().await;
         let mut master = self.connect(state).await?;
+        let now = self.feed.context.read().await?;
+        losses::refuse(&now, *self.feed.moment_unix_ms.lock())?;
         let (sockets, info) = (master.for_follower(product).await?, master.replication().await?);
         let now = info.position().filter(|_| info.has_backlog == Some(true));
         // A master keeps its writes for replicas only after one has asked for a snapshot.

@@ -4,10 +4,12 @@
 //! backlogs have the rest. So any leader can go on, and a standby that is gone costs nothing.
 //!
 //! - `feed` serves one stream to the standby, and `group` sends one group on it.
+//! - `losses` keeps a group that has lost its keys from emptying the standby.
 //! - `switchover` stops the writes when the standby asks for that.
 
 mod feed;
 mod group;
+mod losses;
 mod switchover;
 
 use std::sync::Arc;
@@ -18,7 +20,6 @@ use codis_proto::standby::v1::Site;
 use codis_proto::standby::v1::demand::Progress;
 use codis_state::pairing;
 use futures_util::future::join_all;
-use pb::data_loss::Extent;
 use pb::pairing::Phase;
 use pb::pairing_change::Step;
 use tokio::time::{sleep, timeout};
@@ -61,17 +62,6 @@ async fn keep_greeting(context: &Context) {
         }
         sleep(GREET_EVERY).await;
     }
-}
-
-/// Refuses to replace a standby's data of `moment_unix_ms` if a group has lost most of its keys
-/// since. A smaller loss is not worth a standby that falls behind in all groups.
-fn refuse_loss(state: &pb::State, moment_unix_ms: u64) -> Result<()> {
-    let is_large = |loss: &pb::DataLoss| match loss.keys {
-        Some(keys) => keys.after < keys.before.div_ceil(2),
-        None => loss.extent() == Extent::All,
-    };
-    let loss = state.losses.iter().find(|loss| loss.unix_ms > moment_unix_ms && is_large(loss));
-    loss.map_or(Ok(()), |loss| Err(StandbyError::KeysLost(loss.group)))
 }
 
 /// Checks that the site which calls can be called at `addresses`.

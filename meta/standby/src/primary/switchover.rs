@@ -18,7 +18,7 @@ use pb::pairing_change::{Empty, Step};
 use tokio::time::{sleep, timeout};
 
 use super::feed::moment_of;
-use super::{check_way_back, refuse_loss};
+use super::{check_way_back, losses};
 use crate::context::Context;
 use crate::follower::Inspected;
 use crate::{Result, Standby, StandbyError};
@@ -83,7 +83,7 @@ impl Standby {
         if pairing::phase(&state) == Phase::Primary {
             // Whatever is known to fail must fail before any client waits.
             context.try_step(Step::BeginYield(Empty {})).await?;
-            refuse_loss(&state, caller.moment.as_ref().map_or(0, |moment| moment.unix_ms))?;
+            losses::refuse(&state, caller.moment.as_ref().map_or(0, |moment| moment.unix_ms))?;
             let standby = context.pairing().peer.unwrap_or_default();
             check_way_back(context, caller, &standby.addresses).await?;
             let lost = state.proxies.values().filter(|it| it.presence() == pb::Presence::Lost);

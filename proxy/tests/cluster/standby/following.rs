@@ -234,16 +234,3 @@ fn a_standby_keeps_the_keys_that_a_group_of_the_primary_has_lost() {
     assert_eq!(contents(east), contents(west));
     assert!(contents(east).len() < 70);
 }
-
-#[test]
-fn the_server_for_reads_can_leave_its_group() {
-    let sites = Sites::following([1, 1]);
-    let Sites { west, east, .. } = &sites;
-    client(west).call(&["SET", &key_of(1), "a"]);
-    catch_up(east);
-    assert!(east.admin.refused("group release --gid 1 --confirm").contains("promote it first"));
-    let reader = &east.state().groups[&1].servers[0].address;
-    east.admin.run(&format!("group del --gid 1 --addr {reader} --confirm"));
-    client(west).call(&["SET", &key_of(1), "b"]);
-    eventually("it is served", || client(east).call(&["GET", &key_of(1)]) == Value::bulk("b"));
-}

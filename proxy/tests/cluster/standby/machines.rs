@@ -2,11 +2,12 @@
 
 use super::{Sites, catch_up, client, contents, has_problem, status};
 use crate::authority::{Authority, Identity};
-use crate::bed::{key_of, meta, operator, patient};
+use crate::bed::{PROXY, key_of, meta, operator, patient};
 use codis_testbed::{
-    Admin, Cluster, MemberGroup, MemberOptions, Redis, RedisOptions, Sandbox, SmallDisk, Value,
-    eventually, free_port, release_for, split_words,
+    Admin, Client, Cluster, MemberGroup, MemberOptions, Redis, RedisOptions, Sandbox, SmallDisk,
+    Value, eventually, free_port, release_for, split_words,
 };
+use std::path::Path;
 
 fn four_databases() -> RedisOptions {
     RedisOptions { args: split_words("--databases 4"), ..Default::default() }
@@ -163,6 +164,25 @@ fn a_lone_master_that_restarts_empty_does_not_empty_its_standby() {
     await_text(&east.admin, "loss acknowledge --gid 1");
     east.admin.run("standby promote --force --confirm");
     assert!(has_keys(&servers[1]));
+}
+
+#[test]
+fn the_server_for_reads_can_leave_its_group_also_without_the_primary() {
+    let [first, reader, other] = [(); 3].map(|()| Redis::start());
+    let [mut west, mut east] =
+        [&first, &reader].map(|it| product_of(MemberOptions::alone(&meta()), it.address()));
+    east.add_proxies(1, &east.proxy_options(Path::new(PROXY)).shards(1));
+    first.client().run("SET a 1");
+    east.admin.run(&follow_command(&west));
+    let is_served = |mut client: Client| client.run("GET a") == Value::bulk("1");
+    eventually("it serves", || is_served(east.proxies[0].client()));
+    east.admin.run(&format!("group add --gid 1 --addr {}", other.address()));
+    eventually("both have the data", || is_served(other.client()));
+    west.group.members[0].kill();
+    assert!(east.admin.refused("group release --gid 1 --confirm").contains("promote it first"));
+    east.admin.run(&format!("group del --gid 1 --addr {} --confirm", reader.address()));
+    drop(reader);
+    eventually("the other one serves", || is_served(east.proxies[0].client()));
 }
 
 #[test]
