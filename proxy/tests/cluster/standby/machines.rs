@@ -203,16 +203,7 @@ fn a_full_disk_holds_a_standby_at_its_moment_until_there_is_room() {
         }
     };
 
-    // The stream for a server that is away would fill the disk. It gives way.
-    east.servers[0][1].kill();
-    for _ in 0..12 {
-        write(20);
-        catch_up(east);
-    }
-    east.servers[0][1].restart();
-    assert_eq!(contents(east), contents(west));
-
-    // The rest of the disk is for the Raft log.
+    // The rest of the disk is for the Raft log. The journal is too small to free any room.
     let (kept, other) = (contents(east), disk.path().join("other"));
     let room = rustix::fs::statvfs(disk.path()).expect("it is mounted");
     let bytes = room.f_bavail * room.f_frsize - (4 << 20);
@@ -222,5 +213,14 @@ fn a_full_disk_holds_a_standby_at_its_moment_until_there_is_room() {
     assert_eq!(contents(east), kept);
     std::fs::remove_file(other).expect("it is there");
     catch_up(east);
+    assert_eq!(contents(east), contents(west));
+
+    // The stream for a server that is away would fill the disk. It gives way.
+    east.servers[0][1].kill();
+    for _ in 0..12 {
+        write(20);
+        catch_up(east);
+    }
+    east.servers[0][1].restart();
     assert_eq!(contents(east), contents(west));
 }
