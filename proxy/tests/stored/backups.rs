@@ -1,17 +1,20 @@
 //! The backups of the data that a release has made.
 
-use crate::fixture::{self, Fixture, for_each_fixture};
+use crate::fixture::{self, Fixture, for_scenario};
 use crate::keys;
 use codis_testbed::{Value, converges};
 use serde_json::Value as Json;
 
+/// Parts of the commands that a restore prints for the backups of release 0.5 and later.
+const RULE_AND_USERS: [&str; 3] = [
+    "placement add --db 3 --tag 'third' --whole",
+    "user set shop reset on '~key:*' '%R~hash:*' '&news:*' '+@all' '-@dangerous' -strlen",
+    "user limit shop --requests-per-second 1000 --mb-per-second 20 --connections 200",
+];
+
 #[test]
 fn the_backups_of_a_release_are_restored_and_its_continuous_one_goes_on() {
-    for_each_fixture("/backups.", |fixture| {
-        if fixture.has("continuous") {
-            restore_and_continue(fixture);
-        }
-    });
+    for_scenario("backups", restore_and_continue);
 }
 
 fn restore_and_continue(fixture: &Fixture) {
@@ -35,11 +38,17 @@ fn restore_and_continue(fixture: &Fixture) {
     let mut restore = |store: &str, at: &str| {
         admin.run(&format!("backup verify {}", from(store)));
         assert_eq!(client.run("FLUSHALL"), Value::ok());
+        assert_eq!(client.run("FUNCTION FLUSH"), Value::ok());
         let proxy = fixture.address(fixture::PROXY);
-        admin.run(&format!(
+        let plan = admin.run(&format!(
             "backup restore {} {at} --to redis://:fixture@{proxy} --confirm",
             from(store)
         ));
+        if fixture.has("expected/users.json") {
+            for command in RULE_AND_USERS {
+                assert!(plan.contains(command), "{store} lacks `{command}`: {plan}");
+            }
+        }
         ["key:1", "key:5"].map(|key| client.call(&["GET", key]))
     };
     let before = format!("--at \"{}\"", fixture.read("expected/moment-before-writes").trim());

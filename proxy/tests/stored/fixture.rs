@@ -11,7 +11,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 /// The port of the server that has the keys that clients must find.
-pub const REFERENCE: u16 = 7400;
+const REFERENCE: u16 = 7400;
 /// The port of the server that is imported.
 pub const IMPORT_SOURCE: u16 = 7409;
 /// The port of the proxy for clients.
@@ -23,7 +23,7 @@ const MEMBER: u16 = 7420;
 const CLAIM: u16 = 7430;
 const PASSWORD: &str = "fixture";
 /// The releases of the small size.
-const FIRST_AND_LAST: [&str; 2] = ["cae2d55", "bba2b1ec"];
+const FIRST_AND_LAST: [&str; 2] = ["cae2d55", "a1101dc0"];
 /// How many fixtures a test runs at a time. They mostly wait.
 const AT_ONCE: usize = 10;
 
@@ -73,6 +73,15 @@ pub fn for_each_fixture(few: &str, test: impl Fn(&Fixture) + Sync) {
     assert!(failed.is_empty(), "{failed}");
 }
 
+/// Runs `test` with the fixture of one scenario, for each release that has it.
+pub fn for_scenario(name: &str, test: impl Fn(&Fixture) + Sync) {
+    for_each_fixture(&format!("/{name}."), |fixture| {
+        if fixture.archive.ends_with(format!("{name}.tar.xz")) {
+            test(fixture);
+        }
+    });
+}
+
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).expect("the folder exists");
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("it can be read").path()).collect();
@@ -92,8 +101,11 @@ fn renumber_token(path: &Path) {
 
 /// The files of a fixture in a temporary folder.
 pub struct Fixture {
+    archive: PathBuf,
     folder: TempDir,
     host: String,
+    /// The address of the server [`REFERENCE`], which both sites of a standby share.
+    reference: String,
     _claim: TcpListener,
 }
 
@@ -102,6 +114,17 @@ impl Fixture {
         let folder = TempDir::with_prefix("codis-stored-").expect("a temporary folder");
         let tar = Command::new("tar").arg("-xf").arg(archive).current_dir(&folder).status();
         assert!(tar.is_ok_and(|status| status.success()), "cannot unpack {}", archive.display());
+        Self::open(archive, folder)
+    }
+
+    /// Moves the second site of the scenario `standby` into a fixture of its own.
+    pub fn take_standby(&self) -> Self {
+        let folder = TempDir::with_prefix("codis-stored-").expect("a temporary folder");
+        fs::rename(self.path("standby"), folder.path()).expect("the fixture has a standby");
+        Self { reference: self.reference.clone(), ..Self::open(&self.archive, folder) }
+    }
+
+    fn open(archive: &Path, folder: TempDir) -> Self {
         renumber_token(&folder.path().join("proxy/token"));
         let host = fs::read_to_string(folder.path().join("host")).expect("it names its host");
         let host = host.trim().to_owned();
@@ -112,7 +135,8 @@ impl Fixture {
             // The kernel closes the sockets of an io_uring some time after the process is gone.
             claim.is_some() && TcpStream::connect((host.as_str(), PROXY)).is_err()
         });
-        Self { folder, host, _claim: claim.expect("it was waited for") }
+        let (archive, reference) = (archive.to_owned(), format!("{host}:{REFERENCE}"));
+        Self { archive, folder, host, reference, _claim: claim.expect("it was waited for") }
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -139,6 +163,15 @@ impl Fixture {
         Admin::new(&program("codis-admin"), &[self.address(MEMBER)]).with_auth(PASSWORD)
     }
 
+    /// What a command of `codis-admin` prints with `--json`.
+    pub fn ask(&self, line: &str) -> serde_json::Value {
+        serde_json::from_str(&self.admin().run(&format!("--json {line}"))).expect("JSON")
+    }
+
+    pub fn reference_client(&self) -> Client {
+        connect(&self.reference)
+    }
+
     pub fn proxy_client(&self) -> Client {
         connect(&self.address(PROXY))
     }
@@ -163,12 +196,15 @@ impl Fixture {
         servers
     }
 
-    /// Removes the member's data, so that it founds a new group.
-    pub fn lose_member(&self) {
+    /// Removes the member's data, and restores the backup into the new group that it founds.
+    pub fn restore_member(&self) -> Process {
         fs::remove_dir_all(self.path("meta")).expect("the member has a data_dir");
         let config = self.read("meta.toml");
         let alone: Vec<&str> = config.lines().filter(|line| !line.starts_with("members")).collect();
         fs::write(self.path("meta.toml"), alone.join("\n")).expect("the folder can be written");
+        let member = self.start_member();
+        self.admin().run(&format!("meta restore \"{}\" --confirm", self.path("backup").display()));
+        member
     }
 
     pub fn start_member(&self) -> Process {

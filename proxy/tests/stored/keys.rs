@@ -1,15 +1,16 @@
 //! Compares the keys behind the proxy with those of the fixture's reference server.
 
-use crate::fixture::{self, Fixture};
+use crate::fixture::Fixture;
 use codis_testbed::{Client, Value};
 use std::collections::BTreeSet;
 
 /// The databases that the fixtures have keys in.
 const DATABASES: [&str; 2] = ["0", "3"];
 
-/// Checks that clients find every key with its value and expiry time, and no other key.
+/// Checks that clients find every key with its value and expiry time, and no other key. They must
+/// also find the function library, if the fixture has one.
 pub fn assert_all_are_served(fixture: &Fixture) {
-    let mut reference = fixture::connect(&fixture.address(fixture::REFERENCE));
+    let mut reference = fixture.reference_client();
     let mut proxy = fixture.proxy_client();
     for database in DATABASES {
         for client in [&mut reference, &mut proxy] {
@@ -26,6 +27,23 @@ pub fn assert_all_are_served(fixture: &Fixture) {
             assert!(found == expected, "{key} in database {database} has changed");
         }
     }
+    if !reference.run("FUNCTION LIST").items().is_empty() {
+        assert_library_works(&mut reference, &mut proxy);
+    }
+}
+
+/// The function `length` reads a key that it does not declare. Without a rule, `key:1` and the tag
+/// `third` are in different groups.
+fn assert_library_works(reference: &mut Client, proxy: &mut Client) {
+    // Database 3 is whole, so even a key with a hash tag is on the function's server.
+    let whole = ["SELECT 3", "FCALL length 1 key:1 {big}string", "FUNCTION LIST WITHCODE"];
+    for line in whole {
+        assert_eq!(proxy.run(line), reference.run(line), "{line}");
+    }
+    assert_eq!(proxy.run("SELECT 0"), Value::ok());
+    let reply = proxy.run("FCALL length 1 {third} key:1");
+    let is_refused = reply.error().is_some_and(|text| text.contains("non local key"));
+    assert!(is_refused, "the library has lost its checks: {reply:?}");
 }
 
 fn names(client: &mut Client) -> BTreeSet<String> {

@@ -11,8 +11,11 @@
 mod backups;
 mod fixture;
 mod keys;
+mod losses;
 mod programs;
 mod report;
+mod standby;
+mod users;
 
 use codis_service::release::VERSION;
 use codis_testbed::{Client, Process, Value, converges, eventually, http_get};
@@ -48,6 +51,7 @@ fn a_member_continues_with_the_data_dir_of_a_release() {
         if fixture.has("import.state") {
             resume_import(fixture);
         }
+        report::assert_upgrade_keeps_compatibility(fixture);
         keys::assert_all_are_served(fixture);
     });
 }
@@ -56,10 +60,7 @@ fn a_member_continues_with_the_data_dir_of_a_release() {
 fn a_new_group_restores_the_backup_of_a_release() {
     for_each_fixture("/killed.", |fixture| {
         let _servers = fixture.start_servers();
-        fixture.lose_member();
-        let _member = fixture.start_member();
-        let restore = format!("meta restore \"{}\" --confirm", fixture.path("backup").display());
-        fixture.admin().run(&restore);
+        let _member = fixture.restore_member();
         let (then, now) = (Report::of_release(fixture), Report::of_today(fixture));
         now.assert_continues(&then);
         assert!(now.epoch() > then.epoch(), "proxies would refuse the epoch {}", now.epoch());
@@ -73,6 +74,7 @@ fn a_new_group_restores_the_backup_of_a_release() {
             assert_eq!(end.owners(), then.owners_after_moves());
         }
         assert_eq!(end.masters(), then.masters());
+        report::assert_upgrade_keeps_compatibility(fixture);
         keys::assert_all_are_served(fixture);
     });
 }
@@ -113,7 +115,7 @@ fn complete(fixture: &Fixture, meanwhile: &[&str]) -> (Process, Report) {
 /// Continues the import, which must not need another snapshot of its source.
 fn resume_import(fixture: &Fixture) {
     let mut source = fixture::connect(&fixture.address(fixture::IMPORT_SOURCE));
-    for client in [&mut source, &mut fixture::connect(&fixture.address(fixture::REFERENCE))] {
+    for client in [&mut source, &mut fixture.reference_client()] {
         assert_eq!(client.run("SET imported:today 1"), Value::ok());
     }
     let _import = fixture.resume_import();

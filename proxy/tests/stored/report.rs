@@ -1,7 +1,7 @@
 //! What `codis-admin --json` reports about a product: that of a release, or that of today.
 
 use crate::fixture::Fixture;
-use codis_testbed::PATIENCE;
+use codis_testbed::{PATIENCE, eventually};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -9,6 +9,31 @@ use std::time::{Duration, Instant};
 /// The items of a list; none if it is missing.
 pub fn list(json: &Json) -> &[Json] {
     json.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Checks that `now` has every field of `then`, at any depth. Later releases may add fields.
+pub fn assert_has_fields(now: &Json, then: &Json) {
+    match then {
+        Json::Object(fields) => {
+            for (name, value) in fields {
+                assert_has_fields(&now[name], value);
+            }
+        }
+        Json::Array(items) => {
+            assert_eq!(list(now).len(), items.len(), "{now} was {then}");
+            list(now).iter().zip(items).for_each(|(now, then)| assert_has_fields(now, then));
+        }
+        _ => assert_eq!(now, then),
+    }
+}
+
+/// Waits until the cluster version has risen, and checks that this has kept `compatibility`.
+pub fn assert_upgrade_keeps_compatibility(fixture: &Fixture) {
+    eventually("the cluster version rises", || {
+        let status = fixture.ask("status");
+        status["upgrade"]["cluster_version"] == status["upgrade"]["version_max"]
+    });
+    Report::of_today(fixture).assert_has_compatibility_of(&Report::of_release(fixture));
 }
 
 /// The status, the settings and the placement rules.
@@ -42,15 +67,12 @@ impl Report {
     }
 
     pub fn of_today(fixture: &Fixture) -> Self {
-        let ask = |line: &str| -> Json {
-            serde_json::from_str(&fixture.admin().run(&format!("--json {line}"))).expect("JSON")
-        };
-        let mut config = ask("config get");
+        let mut config = fixture.ask("config get");
         Self {
-            status: ask("status"),
+            status: fixture.ask("status"),
             settings: config["settings"].take(),
             server_settings: config["servers"].take(),
-            placement: ask("placement list"),
+            placement: fixture.ask("placement list"),
         }
     }
 
@@ -80,6 +102,7 @@ impl Report {
         assert_eq!(self.owners_after_moves(), then.owners_after_moves());
         assert_eq!(self.rules_after_change(), then.rules_after_change());
         self.assert_has_settings_of(then);
+        self.assert_has_compatibility_of(then);
         assert_eq!(self.spares(), then.spares());
         assert_eq!(self.schedule(), then.schedule());
         self.assert_is_before_or_after_operations(then);
@@ -107,17 +130,31 @@ impl Report {
         }
     }
 
+    fn assert_has_compatibility_of(&self, then: &Self) {
+        // Releases up to 0.5 lack the setting.
+        let implied = if then.cluster_version() < 5 { "0.4" } else { "0.5" };
+        assert_eq!(self.compatibility(), then.compatibility().or(Some(implied)), "compatibility");
+    }
+
+    fn compatibility(&self) -> Option<&str> {
+        let setting =
+            list(&self.settings).iter().find(|setting| setting["name"] == "compatibility");
+        setting?["value"].as_str()
+    }
+
+    fn cluster_version(&self) -> u64 {
+        self.status["upgrade"]["cluster_version"].as_u64().unwrap_or(1)
+    }
+
     pub fn epoch(&self) -> u64 {
         self.status["epoch"].as_u64().expect("an epoch")
     }
 
-    /// How many epochs can begin because all servers are restarted. From cluster version 4 on, the
-    /// topology has the run id of each master.
+    /// How many epochs can begin because everything is restarted. From cluster version 4 on, the
+    /// topology has the run id of each master. The rise to version 6 may begin one more.
     pub fn epochs_of_restart(&self) -> u64 {
-        match self.status["upgrade"]["cluster_version"].as_u64() {
-            Some(4..) => self.groups().len() as u64,
-            _ => 0,
-        }
+        let masters = if self.cluster_version() >= 4 { self.groups().len() as u64 } else { 0 };
+        masters + u64::from(self.cluster_version() < 6)
     }
 
     /// Whether a move, a promotion, a sync or a change of rules is under way.
