@@ -91,7 +91,7 @@ scenario() {
         local packages=(kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd)
         PATH=$(scripts/conda.sh kubernetes "${packages[@]}"):$PATH
     fi
-    if [ "$1" = upgrades_from_the_last_release ]; then
+    if [[ $1 == upgrades_from_the_last_release || $1 == keeps_the_pipelines_of_0_4 ]]; then
         FORMER_PROGRAMS=$(scripts/build-release.sh 0.4)
         export FORMER_PROGRAMS FORMER_CHART=$FORMER_PROGRAMS/../../packaging/helm/codis
     fi

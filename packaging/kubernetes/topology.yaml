@@ -45,7 +45,8 @@ spec:
               value: codis-meta-0.codis-meta:18080,codis-meta-1.codis-meta:18080,codis-meta-2.codis-meta:18080
             - {name: RELEASE, value: "codis"}
             - {name: ALLOW_EVICTION, value: "false"}
-            - {name: ALLOW_DOWNTIME, value: "false"}
+            - {name: ALLOW_DOWNTIME, value: ""}
+            - {name: WRITE_ACKS, value: "0"}
             - {name: REPLICAS, value: "1"}
             - {name: POD_TEMPLATE, value: "cdaec4dd332c930d"}
             - name: MEMBERS
@@ -85,9 +86,26 @@ spec:
                     [[ $$reply == *"not known"* ]]
                 }
                 
+                # read_compatibility SECONDS: sets the variables that depend on the product's release.
+                read_compatibility() {
+                    local compatibility version
+                    compatibility=$$(codis-admin --timeout="$$1" --json config get | tr -d '", ' |
+                        sed -n '/^name:compatibility$$/,/^value:/ s/^value://p')
+                    if [ -z "$$compatibility" ]; then
+                        # Members before 0.6 lack the setting.
+                        version=$$(codis-admin --timeout="$$1" --json status | tr -d '", ' |
+                            sed -n 's/^cluster_version://p')
+                        [ "$${version:-0}" -ge 5 ] || compatibility=0.4
+                    fi
+                    case $$compatibility in
+                    0.4) prune=() waits=false ALLOW_DOWNTIME=$${ALLOW_DOWNTIME:-true} ;;
+                    *) prune=(--prune) waits=true ;;
+                    esac
+                }
+                
                 # apply SECONDS OPTION...: SECONDS is for members and servers that are starting.
                 apply() {
-                    local command=(codis-admin --timeout="$$1" apply --file=- --prune "$${@:2}") plan
+                    local command=(codis-admin --timeout="$$1" apply --file=- "$${prune[@]}" "$${@:2}") plan
                     if [ "$$ALLOW_EVICTION" != true ]; then
                         plan=$$("$${command[@]}" --json --dry-run <<<"$$PRODUCT") || return
                         [[ $$plan != *RoomByEviction* ]] ||
@@ -131,18 +149,25 @@ spec:
                             "other values can mend it, change just those, with --no-hooks"
                 }
                 
-                # The Job `check` knows only the write_acks of the values. Takes the list of groups.
-                check_write_acks() {
+                # Refuses a restart of servers that have too few replicas. Takes the list of groups.
+                check_downtime() {
                     local acks
-                    [[ $$ALLOW_DOWNTIME != true && $$1 != *"pod-template=$$POD_TEMPLATE"* ]] || return 0
+                    [[ $$ALLOW_DOWNTIME != true && $$1 == *'"addr"'* && $$1 != *"pod-template=$$POD_TEMPLATE"* ]] ||
+                        return 0
+                    [ "$$WRITE_ACKS" -lt "$$REPLICAS" ] ||
+                        refuse "a restart of a server would fail requests: set replicas=$$((WRITE_ACKS + 1)), or" \
+                            "server.allowDowntime=true"
                     acks=$$(sed -n 's/^ *"write_acks": \([0-9]*\).*/\1/p' <<<"$$1" | sort -n | tail -n 1)
-                    [ "$${acks:-0}" = 0 ] || [ "$$acks" -lt "$$REPLICAS" ] ||
+                    [ "$${acks:-0}" -lt "$$REPLICAS" ] ||
                         refuse "with write_acks=$$acks, a restart of a server would fail requests: lower it" \
                             "first, or set replicas=$$((acks + 1)), or server.allowDowntime=true"
                 }
                 
                 before() {
                     local present member groups
+                    [[ $$(codis-admin apply --help) == *--prune* ]] ||
+                        refuse "the programs of 0.4 would not start with this chart: set image to a newer release"
+                    read_compatibility 120
                     present=$$(members 120)
                     for member in $$(only_in "$$present" "$$MEMBERS"); do
                         [[ " $$MEMBERS " != *"@$${member#*@} "* ]] ||
@@ -151,7 +176,7 @@ spec:
                     done
                     groups=$$(codis-admin --json group list)
                     check_pods "$$groups"
-                    check_write_acks "$$groups"
+                    check_downtime "$$groups"
                     apply 120 --shrink-only
                     for member in $$(only_in "$$present" "$$MEMBERS"); do
                         codis-admin meta remove --id "$${member%@*}" --confirm
@@ -172,10 +197,13 @@ spec:
                     fi
                     ;;
                 after)
+                    read_compatibility 120
                     apply 120 --detach
                     add_members all 120
                     ;;
                 check)
+                    read_compatibility 8
+                    [ "$$waits" = true ] || exit 0
                     codis-admin --timeout=8 apply --file=- --prune --check <<<"$$PRODUCT"
                     present=$$(members 1)
                     [ -z "$$(only_in "$$MEMBERS" "$$present")$$(only_in "$$present" "$$MEMBERS")" ] ||
@@ -197,7 +225,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: codis-apply-a5fdf9cd
+  name: codis-apply-1dde658f
 spec:
   backoffLimit: 20
   template:
@@ -226,7 +254,8 @@ spec:
               value: codis-meta-0.codis-meta:18080,codis-meta-1.codis-meta:18080,codis-meta-2.codis-meta:18080
             - {name: RELEASE, value: "codis"}
             - {name: ALLOW_EVICTION, value: "false"}
-            - {name: ALLOW_DOWNTIME, value: "false"}
+            - {name: ALLOW_DOWNTIME, value: ""}
+            - {name: WRITE_ACKS, value: "0"}
             - {name: REPLICAS, value: "1"}
             - {name: POD_TEMPLATE, value: "cdaec4dd332c930d"}
             - name: MEMBERS
@@ -266,9 +295,26 @@ spec:
                     [[ $$reply == *"not known"* ]]
                 }
                 
+                # read_compatibility SECONDS: sets the variables that depend on the product's release.
+                read_compatibility() {
+                    local compatibility version
+                    compatibility=$$(codis-admin --timeout="$$1" --json config get | tr -d '", ' |
+                        sed -n '/^name:compatibility$$/,/^value:/ s/^value://p')
+                    if [ -z "$$compatibility" ]; then
+                        # Members before 0.6 lack the setting.
+                        version=$$(codis-admin --timeout="$$1" --json status | tr -d '", ' |
+                            sed -n 's/^cluster_version://p')
+                        [ "$${version:-0}" -ge 5 ] || compatibility=0.4
+                    fi
+                    case $$compatibility in
+                    0.4) prune=() waits=false ALLOW_DOWNTIME=$${ALLOW_DOWNTIME:-true} ;;
+                    *) prune=(--prune) waits=true ;;
+                    esac
+                }
+                
                 # apply SECONDS OPTION...: SECONDS is for members and servers that are starting.
                 apply() {
-                    local command=(codis-admin --timeout="$$1" apply --file=- --prune "$${@:2}") plan
+                    local command=(codis-admin --timeout="$$1" apply --file=- "$${prune[@]}" "$${@:2}") plan
                     if [ "$$ALLOW_EVICTION" != true ]; then
                         plan=$$("$${command[@]}" --json --dry-run <<<"$$PRODUCT") || return
                         [[ $$plan != *RoomByEviction* ]] ||
@@ -312,18 +358,25 @@ spec:
                             "other values can mend it, change just those, with --no-hooks"
                 }
                 
-                # The Job `check` knows only the write_acks of the values. Takes the list of groups.
-                check_write_acks() {
+                # Refuses a restart of servers that have too few replicas. Takes the list of groups.
+                check_downtime() {
                     local acks
-                    [[ $$ALLOW_DOWNTIME != true && $$1 != *"pod-template=$$POD_TEMPLATE"* ]] || return 0
+                    [[ $$ALLOW_DOWNTIME != true && $$1 == *'"addr"'* && $$1 != *"pod-template=$$POD_TEMPLATE"* ]] ||
+                        return 0
+                    [ "$$WRITE_ACKS" -lt "$$REPLICAS" ] ||
+                        refuse "a restart of a server would fail requests: set replicas=$$((WRITE_ACKS + 1)), or" \
+                            "server.allowDowntime=true"
                     acks=$$(sed -n 's/^ *"write_acks": \([0-9]*\).*/\1/p' <<<"$$1" | sort -n | tail -n 1)
-                    [ "$${acks:-0}" = 0 ] || [ "$$acks" -lt "$$REPLICAS" ] ||
+                    [ "$${acks:-0}" -lt "$$REPLICAS" ] ||
                         refuse "with write_acks=$$acks, a restart of a server would fail requests: lower it" \
                             "first, or set replicas=$$((acks + 1)), or server.allowDowntime=true"
                 }
                 
                 before() {
                     local present member groups
+                    [[ $$(codis-admin apply --help) == *--prune* ]] ||
+                        refuse "the programs of 0.4 would not start with this chart: set image to a newer release"
+                    read_compatibility 120
                     present=$$(members 120)
                     for member in $$(only_in "$$present" "$$MEMBERS"); do
                         [[ " $$MEMBERS " != *"@$${member#*@} "* ]] ||
@@ -332,7 +385,7 @@ spec:
                     done
                     groups=$$(codis-admin --json group list)
                     check_pods "$$groups"
-                    check_write_acks "$$groups"
+                    check_downtime "$$groups"
                     apply 120 --shrink-only
                     for member in $$(only_in "$$present" "$$MEMBERS"); do
                         codis-admin meta remove --id "$${member%@*}" --confirm
@@ -353,10 +406,13 @@ spec:
                     fi
                     ;;
                 after)
+                    read_compatibility 120
                     apply 120 --detach
                     add_members all 120
                     ;;
                 check)
+                    read_compatibility 8
+                    [ "$$waits" = true ] || exit 0
                     codis-admin --timeout=8 apply --file=- --prune --check <<<"$$PRODUCT"
                     present=$$(members 1)
                     [ -z "$$(only_in "$$MEMBERS" "$$present")$$(only_in "$$present" "$$MEMBERS")" ] ||

@@ -9,8 +9,9 @@ import time
 
 import yaml
 from compose import compose  # noqa: F401
+from control_plane import NAMESPACE, ControlPlane
 from load import DISCONNECTED, call, checked_load
-from node import assert_off_command_lines, eventually
+from node import Network, assert_off_command_lines, eventually
 from release import CHART, REPOSITORY, SERVER_CONFIG, Release, run, succeed
 
 PASSWORD = 'a "hard" pass\'word $HOME \\n é'
@@ -43,7 +44,7 @@ def fatal_losses(release: Release) -> set[str]:
 
 
 def rolls_all_pods() -> None:
-    release = Release().install()
+    release = Release().install(lookUpZones=True)
     eventually("any node or zone may fail", lambda: not fatal_losses(release))
     with checked_load(release.connect) as errors:
         old = release.servers()
@@ -86,6 +87,7 @@ def refuses_harmful_values() -> None:
         ("would refuse writes", {"server": {"maxmemory": "5mb"}}),
         ("would evict", {"server": {"maxmemory": "5mb", "maxmemoryPolicy": "allkeys-lru"}}),
         ("set replicas=2", {"server": config("hz 20"), "settings": {"write_acks": 1}}),
+        ("set replicas=2", {"server": config("min-replicas-to-write 1")}),
         ("set replicas=1", {"server": config("hz 20"), "replicas": 0}),
         ("there is no setting", {"settings": {"write_ack": 1}, "meta": {"ids": [1]}}),
         ("cannot be set for all servers", {"serverSettings": {"hz": 20}}),
@@ -196,7 +198,7 @@ def scales_and_rolls_back() -> None:
 
 
 def survives_nodes_with_cached_names() -> None:
-    release = Release("aab").install(groups=1)
+    release = Release("aab").install(groups=1, lookUpZones=True)
     nodes = release.nodes
     eventually("the zone of two members is needed", lambda: fatal_losses(release) == {"a"})
     nodes.cache_s = 30
@@ -295,6 +297,77 @@ def upgrades_from_the_last_release() -> None:
         assert len([it for it in errors if it != DISCONNECTED]) <= 4, errors
     release.settle()
     eventually("any node or zone may fail", lambda: not fatal_losses(release))
+
+
+def keeps_the_pipelines_of_0_4() -> None:
+    release = Release("a").install(
+        os.environ["FORMER_CHART"],
+        image="codis:0.4",
+        groups=1,
+        replicas=0,
+        proxy={"count": 1},
+        server=config('rename-command BGSAVE ""'),
+    )
+    fill(release)
+    # Members that must be spread would wait for this node.
+    release.nodes.add("node-1", "a")
+    succeed("kubectl", "taint", "node", "node-1", "reserved:NoSchedule")
+    release.assert_refused("set image to a newer release")
+    release.assert_refused("set replicas=1", image="codis:next", server={"allowDowntime": False})
+    release.upgrade(image="codis:next")
+    assert_filled(release)
+
+    def upgrade(**values: object) -> None:
+        done = release.try_upgrade("--wait-for-jobs", "--timeout=120s", **values)
+        assert done.returncode == 0, done.stdout
+
+    def numkeys() -> str:
+        return release.admin("config get migration_async_numkeys")["settings"][0]["value"]
+
+    upgrade(settings={"migration_async_numkeys": 77}, server={"maxmemory": "1gb"})
+    eventually("it is set", lambda: numkeys() == "77")
+    release.roll_back()
+    release.admin("slots pause")
+    upgrade(groups=2)
+    eventually("slots still have to move", lambda: release.admin("slots status")["moves"])
+    assert numkeys() == "77"
+    assert_filled(release)
+
+
+def needs_only_its_namespace() -> None:
+    """No pod runs here."""
+    api = ControlPlane(Network(ipv6=False), labels_pods=False)
+    succeed("kubectl", "create", "role", "all", "--verb=*", "--resource=*.*")
+    succeed("kubectl", "create", "rolebinding", "all", "--role=all", "--user=pipeline")
+    limited = "--kube-as-user=pipeline"
+    upgrade = ("helm", "upgrade", "--install", "codis", CHART, "--no-hooks", "--reset-values")
+
+    def add_node(zone: str) -> None:
+        metadata = {"name": f"node-{zone}", "labels": {"topology.kubernetes.io/zone": zone}}
+        api.call("POST", "/api/v1/nodes", {"metadata": metadata})
+
+    def zones_after(*options: str) -> list[str]:
+        succeed(*upgrade, *options)
+        return api.call("GET", f"{NAMESPACE}/configmaps/codis-zones")["data"]["nodes"].split()[4::2]
+
+    def are_members_apart_after(*options: str) -> bool:
+        succeed(*upgrade, limited, *options)
+        return "DoNotSchedule" in succeed("kubectl", "get", "statefulset", "codis-meta", "-ojson")
+
+    add_node("a")
+    assert zones_after(limited) == []
+    assert "set lookUpZones=false" in run(*upgrade, limited, "--set=lookUpZones=true").stdout
+    assert zones_after("--set=lookUpZones=true") == ["a"]
+    add_node("b")
+    assert zones_after() == ["a", "b"]
+    assert zones_after(limited, "--set=lookUpZones=false") == []
+
+    assert are_members_apart_after()
+    # The chart of 0.4 lacks it.
+    succeed("kubectl", "delete", "configmap", "codis-zones")
+    assert not are_members_apart_after()
+    assert are_members_apart_after("--set=meta.antiAffinity=required")
+    assert not are_members_apart_after()
 
 
 def installs_and_uninstalls_without_helm() -> None:

@@ -99,6 +99,8 @@ check_commands() {
     for name in $renamed; do
         # Only a log can have these from before.
         case $name:$(setting "$1" appendonly) in flushall:no | flushdb:no) continue ;; esac
+        # The product already runs without it. ECHO tells that from a server that does not answer.
+        [ "$(ask "$1" command info "$name" echo | grep -m 1 .)" != echo ] || continue
         if ask "$1" command info "$name" | grep -qx write ||
             echo "$needed_commands" | grep -qw -- "$name"; then
             refuse "replicas or the leader need the command $name: do not rename it"
@@ -170,9 +172,8 @@ check_copies() {
     # A server may be restarting.
     deadline=$(($(date +%s) + 30))
     while needed=$(indispensable "$1") && [ -n "$needed" ] && [ "$ALLOW_DOWNTIME" != true ]; do
-        [ "$REPLICAS" -ge "$copies_min" ] ||
-            refuse "a restart of $needed would fail requests: set replicas=$copies_min, or" \
-                "server.allowDowntime=true"
+        # The Job `drain` decides on too few replicas, because it knows the product's compatibility.
+        [ "$REPLICAS" -ge "$copies_min" ] || break
         [ "$(date +%s)" -lt "$deadline" ] ||
             refuse "$needed would restart while other servers of its group are not ready: mend" \
                 "these first, or set server.allowDowntime=true"
@@ -187,8 +188,9 @@ if is_gone "$(server 1 0)" && is_gone "$RELEASE-meta-0.$RELEASE-meta"; then
 fi
 start_trial
 check_trial
-acks=$(setting $trial min-replicas-to-write)
-copies_min=$((1 + (acks > WRITE_ACKS ? acks : WRITE_ACKS)))
+# It has no replicas, and must accept the write of check_data.
+ask $trial config set min-replicas-to-write 0 >/dev/null
+copies_min=$((1 + WRITE_ACKS))
 must_save='' share=$(share_after_drain)
 for group in $(seq "$GROUP_COUNT"); do
     hosts=$(answering "$group")

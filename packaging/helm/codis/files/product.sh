@@ -17,9 +17,26 @@ is_gone() {
     [[ $reply == *"not known"* ]]
 }
 
+# read_compatibility SECONDS: sets the variables that depend on the product's release.
+read_compatibility() {
+    local compatibility version
+    compatibility=$(codis-admin --timeout="$1" --json config get | tr -d '", ' |
+        sed -n '/^name:compatibility$/,/^value:/ s/^value://p')
+    if [ -z "$compatibility" ]; then
+        # Members before 0.6 lack the setting.
+        version=$(codis-admin --timeout="$1" --json status | tr -d '", ' |
+            sed -n 's/^cluster_version://p')
+        [ "${version:-0}" -ge 5 ] || compatibility=0.4
+    fi
+    case $compatibility in
+    0.4) prune=() waits=false ALLOW_DOWNTIME=${ALLOW_DOWNTIME:-true} ;;
+    *) prune=(--prune) waits=true ;;
+    esac
+}
+
 # apply SECONDS OPTION...: SECONDS is for members and servers that are starting.
 apply() {
-    local command=(codis-admin --timeout="$1" apply --file=- --prune "${@:2}") plan
+    local command=(codis-admin --timeout="$1" apply --file=- "${prune[@]}" "${@:2}") plan
     if [ "$ALLOW_EVICTION" != true ]; then
         plan=$("${command[@]}" --json --dry-run <<<"$PRODUCT") || return
         [[ $plan != *RoomByEviction* ]] ||
@@ -63,18 +80,25 @@ check_pods() {
             "other values can mend it, change just those, with --no-hooks"
 }
 
-# The Job `check` knows only the write_acks of the values. Takes the list of groups.
-check_write_acks() {
+# Refuses a restart of servers that have too few replicas. Takes the list of groups.
+check_downtime() {
     local acks
-    [[ $ALLOW_DOWNTIME != true && $1 != *"pod-template=$POD_TEMPLATE"* ]] || return 0
+    [[ $ALLOW_DOWNTIME != true && $1 == *'"addr"'* && $1 != *"pod-template=$POD_TEMPLATE"* ]] ||
+        return 0
+    [ "$WRITE_ACKS" -lt "$REPLICAS" ] ||
+        refuse "a restart of a server would fail requests: set replicas=$((WRITE_ACKS + 1)), or" \
+            "server.allowDowntime=true"
     acks=$(sed -n 's/^ *"write_acks": \([0-9]*\).*/\1/p' <<<"$1" | sort -n | tail -n 1)
-    [ "${acks:-0}" = 0 ] || [ "$acks" -lt "$REPLICAS" ] ||
+    [ "${acks:-0}" -lt "$REPLICAS" ] ||
         refuse "with write_acks=$acks, a restart of a server would fail requests: lower it" \
             "first, or set replicas=$((acks + 1)), or server.allowDowntime=true"
 }
 
 before() {
     local present member groups
+    [[ $(codis-admin apply --help) == *--prune* ]] ||
+        refuse "the programs of 0.4 would not start with this chart: set image to a newer release"
+    read_compatibility 120
     present=$(members 120)
     for member in $(only_in "$present" "$MEMBERS"); do
         [[ " $MEMBERS " != *"@${member#*@} "* ]] ||
@@ -83,7 +107,7 @@ before() {
     done
     groups=$(codis-admin --json group list)
     check_pods "$groups"
-    check_write_acks "$groups"
+    check_downtime "$groups"
     apply 120 --shrink-only
     for member in $(only_in "$present" "$MEMBERS"); do
         codis-admin meta remove --id "${member%@*}" --confirm
@@ -104,10 +128,13 @@ before)
     fi
     ;;
 after)
+    read_compatibility 120
     apply 120 --detach
     add_members all 120
     ;;
 check)
+    read_compatibility 8
+    [ "$waits" = true ] || exit 0
     codis-admin --timeout=8 apply --file=- --prune --check <<<"$PRODUCT"
     present=$(members 1)
     [ -z "$(only_in "$MEMBERS" "$present")$(only_in "$present" "$MEMBERS")" ] ||

@@ -46,7 +46,8 @@ containers:
       {{- include "codis.adminEnv" $root | nindent 6 }}
       - {name: RELEASE, value: {{ quote $root.Release.Name }}}
       - {name: ALLOW_EVICTION, value: "{{ not (empty $root.Values.server.allowEviction) }}"}
-      - {name: ALLOW_DOWNTIME, value: "{{ not (empty $root.Values.server.allowDowntime) }}"}
+      - {name: ALLOW_DOWNTIME, value: "{{ get $root.Values.server "allowDowntime" }}"}
+      - {name: WRITE_ACKS, value: "{{ include "codis.writeAcks" $root }}"}
       - {name: REPLICAS, value: "{{ int $root.Values.replicas }}"}
       - {name: POD_TEMPLATE, value: {{ include "codis.serverChecksum" (omit $root "IsHook") | quote }}}
       - name: MEMBERS

@@ -123,10 +123,15 @@ another volume only after Helm has changed other objects, so this does it first.
 codis/volume: {{ quote $claim }}
 {{- end }}
 
-{{/* The nodes and their zones. Helm shows this name if the lookup fails. */}}
+{{/*
+The nodes and their zones. Helm shows this name if the lookup fails. A template can neither catch that failure nor ask
+for its permissions, so the default is to list the nodes only where that has worked before.
+*/}}
 {{- define "set lookUpZones=false if you may not list nodes" -}}
+{{- $old := dig "data" "nodes" "" (lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-zones")) }}
+{{- $isWanted := ternary .Values.lookUpZones (contains "\n" (trim $old)) (hasKey .Values "lookUpZones") -}}
 # node zone
-{{- if and .Values.lookUpZones (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}
+{{- if and $isWanted (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}
 {{- range (lookup "v1" "Node" "" "").items }}
 {{ trim (print .metadata.name " " (dig "labels" "topology.kubernetes.io/zone" "" .metadata)) }}
 {{- end }}

@@ -38,7 +38,7 @@ spec:
             - {name: RELEASE, value: {{ quote .Release.Name }}}
             - {name: GROUP_COUNT, value: "{{ int .Values.groups }}"}
             - {name: REPLICAS, value: "{{ int .Values.replicas }}"}
-            - {name: WRITE_ACKS, value: "{{ get (.Values.settings | default dict) "write_acks" | int }}"}
+            - {name: WRITE_ACKS, value: "{{ include "codis.writeAcks" . }}"}
             - {name: MEMORY_LIMIT, value: "{{ include "codis.bytes" (dig "limits" "memory" 0 $resources) }}"}
             - {name: POD_TEMPLATE, value: {{ include "codis.serverChecksum" . | quote }}}
             - {name: PASSWORD_CHECKSUM, value: {{ quote $checksum }}}

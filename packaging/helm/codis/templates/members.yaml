@@ -2,7 +2,10 @@
 {{- $old := dig "data" "meta.toml" "" (lookup "v1" "ConfigMap" .Release.Namespace $name) }}
 {{- if and $old (ne (contains "/etc/codis-tls/" $old) (not (empty .Values.tls.enabled))) }}
   {{- fail "tls.enabled cannot change after the installation: keep it, or import the data into a new release" }}
-{{- end -}}
+{{- end }}
+{{- /* A template cannot ask the product for its `compatibility`. The chart of 0.4 had no ConfigMap of zones. */}}
+{{- $zones := lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-zones") }}
+{{- $spread := ternary "preferred" (dig "data" "meta.antiAffinity" "" $zones) (and (ne $old "") (empty $zones)) -}}
 # The metadata group. Each member has its own volume.
 apiVersion: v1
 kind: ConfigMap
@@ -34,6 +37,10 @@ metadata:
 data:
   {{- (.Files.Glob "files/zone.sh").AsConfig | nindent 2 }}
   nodes: | {{- include "set lookUpZones=false if you may not list nodes" . | nindent 4 }}
+  {{- with $spread }}
+  # The default for later upgrades. Members from 0.4 may have too few nodes, or volumes on the same one.
+  meta.antiAffinity: {{ . }}
+  {{- end }}
 ---
 {{ include "codis.headless" (list $name "meta" 18080) }}
 ---
@@ -58,7 +65,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 30
       {{- include "codis.pod" (list . .Values.meta 10001) | nindent 6 }}
-      {{- $isApart := eq (.Values.meta.antiAffinity | default .Values.server.antiAffinity) "required" }}
+      {{- $isApart := eq (coalesce .Values.meta.antiAffinity $spread .Values.server.antiAffinity) "required" }}
       {{- include "codis.spread" (list $name (ternary "DoNotSchedule" "ScheduleAnyway" $isApart)) | nindent 6 }}
       containers:
         - name: member
