@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
 	bench-backup bench-standby bench-overload bench-write-acks bench-users bench-instructions soak fleet \
-	clients fuzz proto commands settings problems metrics interfaces behaviour package fixtures
+	clients fuzz proto commands settings problems compatibility metrics interfaces behaviour package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -37,6 +37,9 @@ settings: ## Regenerate the tables of docs/reference/proxy-settings.md from prox
 
 problems: ## Regenerate the table of docs/reference/problems.md from meta/problems/src/catalogue.rs
 	CODIS_WRITE_PROBLEMS=1 T=the_reference_page_lists_every_problem scripts/test.sh small
+
+compatibility: ## Regenerate the table of docs/reference/release-compatibility.md from meta/state/src/compatibility.rs
+	CODIS_WRITE_COMPATIBILITY=1 T=the_page_of_compatibility scripts/test.sh small
 
 metrics: ## Regenerate docs/reference/metrics.md from what the programs export
 	CODIS_WRITE_METRICS=1 T=the_page_of_metrics scripts/test.sh small

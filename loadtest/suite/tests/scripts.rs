@@ -54,7 +54,7 @@ fn the_start_pages_work_as_written() {
 #[test]
 fn the_start_pages_of_earlier_releases_work_as_written() {
     let folder = "meta/tests/interfaces/behaviour/manuals";
-    for release in ["0.3", "0.4"] {
+    for release in ["0.3", "0.4", "0.5"] {
         passes_in_namespaces(&format!("scripts/test-start-pages.sh {folder}/{release}.tar.xz"));
     }
 }
@@ -107,6 +107,16 @@ fn in_kubernetes_the_helm_chart_upgrades_from_the_last_release() {
 #[test]
 fn in_kubernetes_the_helm_chart_installs_and_uninstalls_without_helm() {
     passes_in_namespaces("scripts/test-chart.sh installs_and_uninstalls_without_helm");
+}
+
+#[test]
+fn in_kubernetes_the_helm_chart_needs_only_its_namespace() {
+    passes_in_namespaces("scripts/test-chart.sh needs_only_its_namespace");
+}
+
+#[test]
+fn in_kubernetes_the_helm_chart_keeps_the_pipelines_of_0_4() {
+    passes_in_namespaces("scripts/test-chart.sh keeps_the_pipelines_of_0_4");
 }
 
 #[test]

@@ -26,6 +26,18 @@ pub(crate) fn ask(what: &str, given: bool) -> Result<(), Failure> {
     }
 }
 
+/// Like [`ask`], but continues without a terminal unless `scripts_must_confirm`.
+///
+/// # Errors
+/// As [`ask`].
+pub(crate) fn ask_if(scripts_must_confirm: bool, what: &str, given: bool) -> Result<(), Failure> {
+    ask(what, given || !scripts_must_confirm && !has_terminal())
+}
+
+fn has_terminal() -> bool {
+    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
 /// The operator's answer. If `given` is set, it is yes without a question.
 ///
 /// # Errors
@@ -34,8 +46,7 @@ pub(crate) fn answer(what: &str, given: bool) -> Result<Answer, Failure> {
     if given {
         return Ok(Answer::Yes);
     }
-    let stdin = std::io::stdin();
-    if !stdin.is_terminal() || !std::io::stderr().is_terminal() {
+    if !has_terminal() {
         return Ok(Answer::NobodyToAsk);
     }
     eprint!("{what}. Continue? [y/N] ");
@@ -43,7 +54,7 @@ pub(crate) fn answer(what: &str, given: bool) -> Result<Answer, Failure> {
         |error: std::io::Error| Failure::Said(format!("cannot ask for confirmation: {error}"));
     std::io::stderr().flush().map_err(failed)?;
     let mut answer = String::new();
-    stdin.lock().read_line(&mut answer).map_err(failed)?;
+    std::io::stdin().lock().read_line(&mut answer).map_err(failed)?;
     Ok(if is_yes(&answer) { Answer::Yes } else { Answer::No })
 }
 

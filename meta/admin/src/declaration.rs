@@ -144,6 +144,9 @@ fn texts(
     let text = |(name, value)| match value {
         Value::String(text) => Ok((name, text)),
         Value::Integer(number) => Ok((name, number.to_string())),
+        Value::Float(release) if name == codis_state::compatibility::SETTING => {
+            Ok((name, release.to_string()))
+        }
         Value::Boolean(is_on) => Ok((name, booleans[usize::from(is_on)].to_owned())),
         _ => Err(format!("{name} must be a text, a whole number, true or false")),
     };

@@ -6,7 +6,6 @@ use codis_service::config::{self, ByteSize, Period, SettingError, UnitError, Wri
 use codis_state::Refusal;
 use codis_state::settings::{SPECS, Setting, Spec, Values};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// One setting of the product, in canonical form. `state::settings` defines the allowed values.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,9 +71,7 @@ impl config::Setting for Initial {
 fn in_smallest_unit(values: Values, text: &str) -> Result<String, UnitError> {
     match values {
         Values::Size(..) => text.parse().map(|size: ByteSize| size.0.to_string()),
-        Values::Time(_, max_us) => {
-            let allows_months = Duration::from_micros(max_us) >= Period::MONTH.0;
-            Period::ambiguity(text).filter(|_| allows_months).map_or(Ok(()), Err)?;
+        Values::Time(..) => {
             // Rounded up, because zero turns some things off.
             text.parse().map(|time: Period| format!("{}us", time.0.as_nanos().div_ceil(1000)))
         }
@@ -86,7 +83,7 @@ fn in_smallest_unit(values: Values, text: &str) -> Result<String, UnitError> {
 /// that are out of range stay as they are, so that their refusal shows what the operator wrote.
 ///
 /// # Errors
-/// A size or a time cannot be read, or is ambiguous.
+/// A size or a time cannot be read.
 pub fn respell(values: &mut BTreeMap<String, String>) -> Result<(), Refusal> {
     for (name, value) in values.iter_mut().filter(|(_, value)| !value.is_empty()) {
         let Some(spec) = codis_state::settings::find(name) else { continue };

@@ -326,6 +326,7 @@ fn new_values_of_settings_reach_the_log_in_the_spelling_of_the_state() {
         ("failover_after", "1ns", "1us"),
         ("failover_after", "", ""),
         ("failover_after", "1M", "1m"),
+        ("replace_after", "3M", "3m"),
         ("replace_after", "1w", "168h"),
         ("failover_after", "1h30m", "1h30m"),
         ("migration_async_maxbytes", "64MiB", "64mb"),
@@ -341,7 +342,6 @@ fn new_values_of_settings_reach_the_log_in_the_spelling_of_the_state() {
 #[test]
 fn a_value_of_a_setting_that_cannot_be_read_is_refused_with_its_cause() {
     for (name, given, cause) in [
-        ("replace_after", "3M", "can mean 3 minutes or 3 months"),
         ("failover_after", "1,5s", "has a comma"),
         ("migration_async_maxbytes", "5megs", "has the unknown unit"),
     ] {

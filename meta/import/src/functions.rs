@@ -3,6 +3,7 @@
 use crate::lane::Lane;
 use crate::{OnConflict, Result, Shared};
 use codis_client::Value;
+use codis_conventions::library::original;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// How much of an argument is shown.
@@ -48,9 +49,10 @@ pub(crate) async fn is_loaded(lane: &mut Lane, code: &[u8]) -> Result<Option<boo
     let Some(name) = name(code) else { return Ok(None) };
     let list: &[&[u8]] = &[b"FUNCTION", b"LIST", b"LIBRARYNAME", name, b"WITHCODE"];
     let libraries = lane.call(0, list).await?.into_list();
-    let code = Value::Bytes(code.to_vec());
     let fields: Vec<Value> = libraries.into_iter().flat_map(Value::into_list).collect();
-    Ok((!fields.is_empty()).then(|| fields.contains(&code)))
+    // Snapshots and servers have the code with checks, and proxies show it without.
+    let is_same = |field: &Value| field.bytes().map(original) == Some(original(code));
+    Ok((!fields.is_empty()).then(|| fields.iter().any(is_same)))
 }
 
 /// The name of a library, which begins with `#!lua name=NAME`.

@@ -608,6 +608,8 @@ table! { (Severity, Effect, Remedy);
     ScriptChecksOff { value } Note DataLoss None
         "with script_keys = {value}, a script that uses a key of another server gives wrong results without an error"
         "script_keys = {value} 时，使用其他服务器上的键的脚本会得到错误结果且不报错";
+    BehaviourChanges { subject, old, new } Note None None
+        "{subject}. Now: {old}. Afterwards: {new}" "{subject}。现在：{old}。之后：{new}";
     SparesOff {} Note None None
         "with replace_after = 0, spares do not replace replicas that are down"
         "replace_after = 0 时，备用服务器不会替换宕机的从节点";
@@ -648,10 +650,10 @@ table! { (Severity, Effect, Remedy);
         "write_acks 在组 {groups} 中不成立：从节点会复制重启后为空的主节点。\
          请在 {servers} 上允许 ACL（Redis 6.0 及以上）和 CONFIG";
     WriteAcksCountOutside { groups } Risk DataLoss ListMembers
-        "write_acks does not hold in group {groups}: replicas outside the group also confirm writes. Finish the \
-         upgrade of all members and proxies"
-        "write_acks 在组 {groups} 中不成立：组外的从节点也会确认写入。\
-         请完成所有成员和代理的升级";
+        "replicas outside group {groups} also confirm writes, so write_acks holds only if it is one higher for each. \
+         To end that after the upgrade, raise the setting compatibility, and lower write_acks if it includes them"
+        "组 {groups} 之外的从节点也会确认写入，因此每有一个，write_acks 就须加一才成立。\
+         要在升级后结束这种情况，请提高 compatibility 设置；若 write_acks 包含了它们，请同时调低";
     ReplicasIndistinct { groups, servers } Risk DataLoss ListGroups
         "write_acks may not hold in group {groups}: in its master's list, {servers} looks like a replica outside \
          the group. Set replica-announce-ip there, and reconnect it with CLIENT KILL TYPE master"

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
+use codis_state::compatibility::Compatibility;
 use codis_state::recovery;
 use codis_state::risks::is_acknowledged;
 use codis_state::settings::{self, Setting};
@@ -22,6 +23,7 @@ const NAMED_MAX: usize = 8;
 struct Setup<'a> {
     group: Group,
     seen: Vec<(&'a str, &'a Observation)>,
+    counts_outside: bool,
     is_cache: bool,
     is_restored: bool,
     is_unconfirmed: bool,
@@ -81,7 +83,7 @@ const RULES: [Rule; 19] = [
         seen.has(Finding::NoUsers) || seen.has(Finding::NoConfig)
     }),
     rule!(WriteAcksCountOutside, |it| {
-        it.has_acks() && it.group.version < V5 && it.any(|seen| seen.has(Finding::OutsideReplicas))
+        it.has_acks() && it.counts_outside && it.any(|seen| seen.has(Finding::OutsideReplicas))
     }),
     rule!(ReplicasIndistinct, |it| it.has_acks(), |seen| seen.has(Finding::Indistinct)),
     rule!(ReplicasEvict, |it| it.has_replicas(), |seen| {
@@ -172,6 +174,7 @@ pub fn open(
         Some(Setup {
             group,
             seen: seen.filter(|it| it.1.unix_ms > 0).collect(),
+            counts_outside: Compatibility::of(state).counts_outside_replicas(),
             is_cache,
             is_restored,
             is_unconfirmed: recovery::is_unconfirmed(state, *id),

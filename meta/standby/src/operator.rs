@@ -8,6 +8,8 @@ use codis_problems::Code;
 use codis_proto::admin::v1::StandbyStatus;
 use codis_proto::admin::v1::change_standby_request::Follow;
 use codis_proto::meta::v1 as pb;
+use codis_state::compatibility::Compatibility;
+use codis_state::version::{V5, V6};
 use codis_state::{pairing, ranges};
 use futures_util::future::try_join_all;
 use pb::command::Change;
@@ -43,8 +45,12 @@ impl Standby {
             peer: Some(peer::reached_at(&site, asked.primary)),
             advertised: asked.advertised,
             generation: site.generation,
-            expendable_runs: Default::default(),
+            ..Default::default()
         };
+        if state.version >= V6 {
+            // The primary's applications come here after a switchover.
+            step.compatibility = Compatibility::named(&site.compatibility, V5).release().to_owned();
+        }
         context.try_step(Step::Follow(step.clone())).await?;
         if site.phase() != Phase::Primary {
             return Err(StandbyError::NotPrimary);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
 use codis_proto::standby::v1::standby_client::StandbyClient;
+use codis_state::compatibility::Compatibility;
 use codis_state::pairing::{self, ADDRESSES_MAX};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -91,6 +92,7 @@ impl Context {
             peer_cluster: peer.map_or(0, |peer| peer.cluster),
             run_ids: servers.map(|it| it.run_id.clone()).filter(|it| !it.is_empty()).collect(),
             servers: Vec::new(),
+            compatibility: Compatibility::of(state).release().to_owned(),
         }
     }
 

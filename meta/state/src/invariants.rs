@@ -243,7 +243,7 @@ fn check_settings(data: &pb::State) -> Result<(), String> {
         let spec = settings::find(name).filter(|spec| spec.since <= data.version);
         let spec = spec.ok_or_else(|| format!("the setting {name:?} is unknown"))?;
         let canonical = spec.values.canonical(value);
-        let good = canonical.as_ref() == Some(value) && value != spec.default_in(data.version);
+        let good = canonical.as_ref() == Some(value) && spec.stores(data, value);
         ensure(good, || format!("the setting {name} is {value:?}"))?;
     }
     let may_back_up = data.version >= version::V4;

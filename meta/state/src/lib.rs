@@ -19,6 +19,7 @@ mod apply;
 pub mod backups;
 pub mod barrier;
 pub mod changes;
+pub mod compatibility;
 pub mod delta;
 pub mod goal;
 mod groups;

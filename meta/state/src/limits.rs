@@ -41,7 +41,7 @@ pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 /// The version of the link protocol between proxies and the group in this release. It is the
 /// highest cluster version that a proxy supports.
-pub const PROTOCOL: u32 = 5;
+pub const PROTOCOL: u32 = 6;
 /// Proxies of this version and later accept orders.
 pub const PROTOCOL_OF_ORDERS: u32 = 2;
 /// The oldest version of it that is still supported.

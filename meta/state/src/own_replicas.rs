@@ -1,18 +1,34 @@
 //! Tells a group's own replicas from others that follow its master, such as one for reports.
 //!
-//! WAIT counts both. But a failover asks only the former, so only they count for `write_acks`.
+//! WAIT counts both. But a failover asks only the former, so only they count for `write_acks`. A
+//! product of release 0.4 has raised that setting for the latter, so there they count too.
 
 use codis_proto::meta::v1 as pb;
 
+use crate::compatibility::Compatibility;
+
 /// The replicas that count; `None` until the leader has named a server of the group.
 #[must_use]
-pub fn of(group: &pb::Group) -> Option<pb::OwnReplicas> {
+pub fn of(data: &pb::State, group: &pb::Group) -> Option<pb::OwnReplicas> {
     let counts = |server: &&pb::Server| {
         server.in_step && server.deposed.is_none() || server.sync.is_some_and(|sync| sync.running)
     };
-    let names = group.servers.iter().skip(1).filter(counts).map(|it| it.listed_as.clone());
+    let (own, others): (Vec<_>, Vec<_>) = group.servers.iter().skip(1).partition(counts);
+    let names = |servers: Vec<&pb::Server>| -> Vec<String> {
+        servers.into_iter().map(|server| server.listed_as.clone()).collect()
+    };
+    let counts_outside = Compatibility::of(data).counts_outside_replicas();
+    let ignored = if counts_outside { names(others) } else { Vec::new() };
     let is_known = group.servers.iter().any(|server| !server.listed_as.is_empty());
-    is_known.then(|| pb::OwnReplicas { names: names.collect() })
+    is_known.then(|| pb::OwnReplicas { names: names(own), counts_outside, ignored })
+}
+
+/// Which of a master's replicas count. `listed` has their names, the slowest first.
+#[must_use]
+pub fn counted(own: &pb::OwnReplicas, listed: &[String]) -> Vec<bool> {
+    let is_outside = |name| !own.names.contains(name) && !own.ignored.contains(name);
+    let all = among(&own.names, listed).into_iter().zip(listed);
+    all.map(|(is_own, name)| is_own || own.counts_outside && is_outside(name)).collect()
 }
 
 /// Which of a master's replicas are `own`. `listed` has their names, the slowest first.
@@ -33,15 +49,15 @@ pub fn among(own: &[String], listed: &[String]) -> Vec<bool> {
     is_own
 }
 
-/// How many of the `count` replicas that WAIT has counted are not `own`. `listed` has the names and
+/// How many of the `count` replicas that WAIT has counted do not count. `listed` has the names and
 /// acknowledged offsets of the master's replicas, right after WAIT.
 #[must_use]
-pub fn outside(own: &[String], mut listed: Vec<(String, u64)>, count: usize) -> usize {
+pub fn outside(own: &pb::OwnReplicas, mut listed: Vec<(String, u64)>, count: usize) -> usize {
     // WAIT has counted the highest offsets.
     listed.sort_by_key(|(_, offset)| *offset);
     let Some(behind) = listed.len().checked_sub(count) else { return count };
     let names: Vec<String> = listed.into_iter().map(|(name, _)| name).collect();
-    among(own, &names)[behind..].iter().filter(|is_own| !**is_own).count()
+    counted(own, &names)[behind..].iter().filter(|counts| !**counts).count()
 }
 
 #[cfg(test)]
@@ -65,7 +81,8 @@ mod tests {
         ] {
             let names: Vec<String> = own.iter().map(ToString::to_string).collect();
             let all = listed.iter().map(|(name, offset)| (name.to_string(), *offset)).collect();
-            assert_eq!(outside(&names, all, count), expected, "{own:?} {listed:?}");
+            let replicas = pb::OwnReplicas { names, ..pb::OwnReplicas::default() };
+            assert_eq!(outside(&replicas, all, count), expected, "{own:?} {listed:?}");
         }
     }
 
@@ -76,10 +93,17 @@ mod tests {
             in_step,
             ..pb::Server::default()
         };
-        let names = |servers| of(&pb::Group { servers, ..pb::Group::default() }).map(|it| it.names);
-        assert_eq!(names(vec![named("", false), named("", true)]), None);
+        let of = |version, servers| {
+            let data = pb::State { version, ..pb::State::default() };
+            of(&data, &pb::Group { servers, ..pb::Group::default() })
+        };
+        assert_eq!(of(5, vec![named("", false), named("", true)]), None);
         let deposed = pb::Server { deposed: Some(pb::Deposed::default()), ..named("d", true) };
         let all = vec![named("m", false), named("a", true), named("b", false), deposed];
-        assert_eq!(names(all), Some(vec!["a".to_owned()]));
+        let listed = ["a", "a", "b", "d", "outside"].map(str::to_owned);
+        for (version, counts_outside) in [(4, true), (5, false)] {
+            let own = of(version, all.clone()).expect("they have names");
+            assert_eq!(counted(&own, &listed), [false, true, false, false, counts_outside]);
+        }
     }
 }

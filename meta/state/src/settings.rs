@@ -3,6 +3,7 @@
 //!
 //! The state stores only settings that differ from their defaults, in canonical spelling.
 
+use super::compatibility::{Compatibility, RELEASES};
 use super::limits::{TEXT_BYTES_MAX, WRITE_ACKS_MAX};
 use super::refusal::Refusal;
 use super::{text as texts, version};
@@ -17,6 +18,7 @@ use std::collections::BTreeMap;
 #[allow(missing_docs, reason = "each is described in its row of SPECS")]
 pub enum Setting {
     BarrierDeadline,
+    Compatibility,
     FailoverAfter,
     FailoverBusyWait,
     FailoverKeepDiverged,
@@ -78,20 +80,30 @@ pub struct Spec {
     pub since: u32,
     /// The valid values.
     pub values: Values,
-    /// Its default, in canonical spelling.
+    /// Its default in a new product, in canonical spelling.
     pub default: &'static str,
     /// What it does.
     pub about: &'static str,
 }
 
 impl Spec {
-    /// Its default under a cluster version.
+    /// Its default in a product.
     #[must_use]
-    pub fn default_in(&self, version: u32) -> &'static str {
-        match (self.setting, version) {
-            (Setting::MigrationAsyncNumkeys, version::V1) => "500",
+    pub fn default_in(&self, data: &pb::State) -> &'static str {
+        match self.setting {
+            Setting::MigrationAsyncNumkeys if data.version == version::V1 => "500",
+            Setting::Compatibility => Compatibility::of_version(data.version).release(),
+            Setting::FailoverBusyWait => Compatibility::of(data).busy_wait(),
             _ => self.default,
         }
+    }
+
+    /// Whether a value that an operator gives is stored. If the default depends on `compatibility`,
+    /// any value is, so that it outlasts a change of that.
+    pub(crate) fn stores(&self, data: &pb::State, value: &str) -> bool {
+        let default_may_change =
+            self.setting == Setting::FailoverBusyWait && data.version >= version::V6;
+        default_may_change || value != self.default_in(data)
     }
 }
 
@@ -119,9 +131,11 @@ pub const OF_NEW_PRODUCTS: [(&str, &str); 2] =
     [("maint_notifications", "true"), ("script_keys", "refuse")];
 
 /// Every setting, sorted by name within its family.
-pub const SPECS: [Spec; 32] = specs! {
+pub const SPECS: [Spec; 33] = specs! {
     BarrierDeadline "barrier_deadline" V1 Values::Time(100 * MS, 60 * SECOND), "2s",
         "How long clients of a slot wait at a barrier before the change is rolled back";
+    Compatibility "compatibility" V6 Values::Choice(&RELEASES), "0.6",
+        "The release whose defaults and meanings apply; an upgrade never raises it";
     FailoverAfter "failover_after" V2 Values::Time(0, HOUR), "2s",
         "How long a master must be silent before a replica replaces it; 0 leaves that to operators";
     FailoverBusyWait "failover_busy_wait" V5 Values::Time(0, HOUR), "10s",
@@ -284,7 +298,7 @@ pub fn find(name: &str) -> Option<&'static Spec> {
 #[must_use]
 pub fn text(data: &pb::State, setting: Setting) -> &str {
     let spec = &SPECS[setting as usize];
-    data.settings.get(spec.name).map_or(spec.default_in(data.version), String::as_str)
+    data.settings.get(spec.name).map_or_else(|| spec.default_in(data), String::as_str)
 }
 
 /// The value of a number, of a size in bytes, or of a time in microseconds.
@@ -334,19 +348,21 @@ pub fn set_values(data: &mut pb::State, values: &BTreeMap<String, String>) -> Re
         Refusal::unless(spec.since <= data.version, Code::SettingUnknown, || {
             format!("{name} cannot be set yet: {}", version::FINISH_UPGRADE)
         })?;
-        let value = if value.is_empty() { spec.default_in(data.version) } else { value };
+        if value.is_empty() {
+            canonical.push((spec, None));
+            continue;
+        }
         let value = spec.values.canonical(value).ok_or_else(|| {
             let message = format!("{name} cannot be {value:?}: give {}", spec.values.describe());
             Refusal::new(Code::SettingInvalid, message)
         })?;
-        canonical.push((spec, value));
+        canonical.push((spec, Some(value)));
     }
     for (spec, value) in canonical {
-        if value == spec.default_in(data.version) {
-            data.settings.remove(spec.name);
-        } else {
-            data.settings.insert(spec.name.into(), value);
-        }
+        match value.filter(|value| spec.stores(data, value)) {
+            Some(value) => data.settings.insert(spec.name.into(), value),
+            None => data.settings.remove(spec.name),
+        };
     }
     Ok(())
 }
@@ -370,6 +386,8 @@ mod tests {
     fn every_setting_has_its_row_with_a_default_in_range() {
         for (place, spec) in SPECS.iter().enumerate() {
             assert_eq!(spec.setting as usize, place, "{}", spec.name);
+            let new = pb::State { version: version::VERSION, ..pb::State::default() };
+            assert_eq!(spec.default_in(&new), spec.default);
             assert_eq!(spec.values.canonical(spec.default).as_deref(), Some(spec.default));
         }
     }

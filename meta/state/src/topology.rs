@@ -4,6 +4,7 @@ use codis_proto::meta::v1 as pb;
 use pb::slot_action::Phase;
 use std::collections::BTreeSet;
 
+use super::compatibility::Compatibility;
 use super::settings::{self, Setting};
 use super::{
     old_versions, own_replicas, pairing, placement_rules, promotion, recovery, users, version,
@@ -65,6 +66,11 @@ fn rules(data: &pb::State) -> pb::ProxyRules {
         maint_notifications: settings::flag(data, Setting::MaintNotifications),
         checks_functions: data.version >= version::V5,
         access: pairing::access(data).into(),
+        compatibility: if data.version >= version::V6 {
+            Compatibility::of(data).version()
+        } else {
+            0
+        },
     }
 }
 
@@ -92,7 +98,7 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
         run_id: if data.version >= version::V4 { master.run_id.clone() } else { String::new() },
         failover_epoch: group.failover_epoch,
         stranded: group.stranded,
-        own_replicas: own_replicas::of(group).filter(|_| write_acks > 0),
+        own_replicas: own_replicas::of(data, group).filter(|_| write_acks > 0),
         failing_over: data.version >= version::V5 && promotion::parks(group) && is_failover,
     })
 }

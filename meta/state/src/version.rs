@@ -14,6 +14,7 @@ use pb::RefusalCode as Code;
 use pb::command::Change;
 use prost::Message;
 
+use crate::compatibility::{self, Compatibility};
 use crate::refusal::Refusal;
 use crate::{State, losses, old_versions};
 
@@ -27,8 +28,10 @@ pub const V3: u32 = 3;
 pub const V4: u32 = 4;
 /// The rules of release 0.5.
 pub const V5: u32 = 5;
+/// The rules of release 0.6.
+pub const V6: u32 = 6;
 /// The highest cluster version that this release supports. It is not released yet.
-pub const VERSION: u32 = 5;
+pub const VERSION: u32 = 6;
 
 /// What to do about a change that needs a higher cluster version.
 pub(crate) const FINISH_UPGRADE: &str =
@@ -127,6 +130,11 @@ pub(crate) fn convert(data: &mut pb::State, version: u32) {
     }
     if data.version < V5 && version >= V5 {
         losses::convert(data);
+    }
+    if data.version < version && version >= V6 {
+        // Its default rises with the version.
+        let release = Compatibility::of(data).release();
+        data.settings.insert(compatibility::SETTING.to_owned(), release.to_owned());
     }
     data.version = version;
 }

@@ -11,7 +11,9 @@ use crate::product::Product;
 /// The paths whose content is a server's INFO, or depends on timing. All of them are gRPC messages,
 /// so their fields are in the list as such.
 fn is_opaque(path: &str) -> bool {
-    [".facts.info", "].stats", ".sources", ".action"].iter().any(|end| path.ends_with(end))
+    [".facts.info", "].stats", ".sources", ".action", "].usage"]
+        .iter()
+        .any(|end| path.ends_with(end))
         || (path.starts_with("json codis-admin keys") && path.contains('.'))
 }
 
@@ -71,6 +73,14 @@ pub(crate) fn operate(product: &Product, proxy: &Proxy, found: &mut List) {
         "sentinel resync",
         "placement list",
         "placement suggest",
+        "backup status",
+        "loss list",
+        "risk list",
+        "standby status",
+        "user set shop on >secret ~* +get",
+        "user limit shop --connections 10",
+        "user list",
+        "user remove shop --confirm",
         "group write-acks --gid 1 --replicas 0",
         "config set migration_interval 0s",
         &format!("group take-over --addr {spare}"),
@@ -132,7 +142,8 @@ pub(crate) fn settings(product: &Product, promised: &List, found: &mut List) {
             None => values.split(" or ").filter(|word| !word.contains(' ')).collect(),
         };
         values.extend(promised.after(&prefix).chain([text("default")]));
-        let set = |value| product.admin.try_run(&format!("config set {name}={value} --no-wait"));
+        let flags = if name == "compatibility" { "--no-wait --confirm" } else { "--no-wait" };
+        let set = |value| product.admin.try_run(&format!("config set {name}={value} {flags}"));
         for value in values.into_iter().filter(|value| !value.is_empty()) {
             if set(value).code == Some(0) {
                 found.add(format!("{prefix}{value}"), ANY);

@@ -13,8 +13,9 @@ const MEMBER_READS: &str = "/ /healthz /metrics /discovery /topom /topom/model /
     /api/topom/group/info/SERVER /api/topom/sentinels/info/SPARE \
     /api/topom/sentinels/info/SPARE/monitored";
 
-const PROXY_READS: &str = "/ /healthz /metrics /proxy /proxy/model /proxy/stats /proxy/slots \
-    /api/proxy/model /api/proxy/xping/X /api/proxy/stats/X /api/proxy/stats/X/7 /api/proxy/slots/X";
+const PROXY_READS: &str = "/ /healthz /readyz /metrics /proxy /proxy/model /proxy/stats \
+    /proxy/slots /api/proxy/model /api/proxy/xping/X /api/proxy/stats/X /api/proxy/stats/X/7 \
+    /api/proxy/slots/X";
 
 /// Below `/api/topom`. Only the existence of a route is noted, so most arguments are refused.
 const MEMBER_CHANGES: &str = "/group/create/X/9 /group/remove/X/9 /group/add/X/9/SPARE \

@@ -590,6 +590,10 @@ pub struct Upgrade {
     /// The proxies that run an older release or are not connected, by token.
     #[prost(string, repeated, tag = "4")]
     pub proxies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The release whose defaults and meanings apply, such as "0.4": the setting `compatibility`.
+    /// Empty from a leader before release 0.6.
+    #[prost(string, tag = "5")]
+    pub compatibility: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {

@@ -462,6 +462,10 @@ pub struct Peers {
     /// from the leader asks there for the current list.
     #[prost(string, repeated, tag = "8")]
     pub admin_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The first node of the cluster port answers for the whole product: see the setting
+    /// `compatibility`. `needs_long_cursors` implies this.
+    #[prost(bool, tag = "9")]
+    pub first_node_answers: bool,
 }
 /// A key with many requests, estimated from samples of the last minute.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -637,6 +641,9 @@ pub struct Done {
     /// The answer to `read_acl_log`.
     #[prost(message, repeated, tag = "5")]
     pub acl_log: ::prost::alloc::vec::Vec<AclLogEntry>,
+    /// The answer to `add_checks`; missing if the library cannot be checked.
+    #[prost(bytes = "vec", optional, tag = "6")]
+    pub library: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberMessage {
@@ -670,17 +677,17 @@ pub mod member_message {
 }
 /// An operator's order to this proxy. Sent only to proxies with version 2 of this protocol or later,
 /// which reply with Done.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Order {
     /// Identifies the order within the stream.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    #[prost(oneof = "order::What", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "order::What", tags = "2, 3, 4, 5, 6, 7")]
     pub what: ::core::option::Option<order::What>,
 }
 /// Nested message and enum types in `Order`.
 pub mod order {
-    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum What {
         /// Reload the configuration file.
         #[prost(message, tag = "2")]
@@ -697,6 +704,9 @@ pub mod order {
         /// Since release 0.5.
         #[prost(message, tag = "6")]
         ReadAclLog(super::ReadAclLog),
+        /// Return the code of this function library with checks of its keys. Since release 0.6.
+        #[prost(bytes, tag = "7")]
+        AddChecks(::prost::alloc::vec::Vec<u8>),
     }
 }
 /// While all proxies hold back writes, the leader reads the offsets of all masters for a backup.

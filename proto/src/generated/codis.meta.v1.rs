@@ -1379,6 +1379,10 @@ pub struct ProxyRules {
     pub checks_functions: bool,
     #[prost(enumeration = "Access", tag = "5")]
     pub access: i32,
+    /// The setting `compatibility`, as the cluster version of its release. Set from cluster version 6
+    /// on.
+    #[prost(uint32, tag = "6")]
+    pub compatibility: u32,
 }
 /// One master and its replicas.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1433,6 +1437,12 @@ pub struct OwnReplicas {
     /// As in `Server.listed_as`. An empty name stands for any one replica.
     #[prost(string, repeated, tag = "1")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Replicas outside the group count too, as in release 0.4. Since cluster version 6.
+    #[prost(bool, tag = "2")]
+    pub counts_outside: bool,
+    /// With `counts_outside`: the names of the group's other replicas, which do not count.
+    #[prost(string, repeated, tag = "3")]
+    pub ignored: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopologyReplica {
@@ -2387,6 +2397,9 @@ pub mod pairing_change {
             ::prost::alloc::string::String,
             ::prost::alloc::string::String,
         >,
+        /// The primary's setting of this name, which the standby takes. Since cluster version 6.
+        #[prost(string, tag = "5")]
+        pub compatibility: ::prost::alloc::string::String,
     }
     /// What the other product has said about itself.
     #[derive(Clone, PartialEq, ::prost::Message)]

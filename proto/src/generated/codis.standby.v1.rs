@@ -24,6 +24,9 @@ pub struct Site {
     /// Only in `Join`: what each of its servers can load.
     #[prost(message, repeated, tag = "8")]
     pub servers: ::prost::alloc::vec::Vec<Capacity>,
+    /// Its setting `compatibility`; empty from release 0.5.
+    #[prost(string, tag = "9")]
+    pub compatibility: ::prost::alloc::string::String,
 }
 /// What a server can load.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -74,8 +74,7 @@ pub struct View {
     pub nodes: Vec<Endpoint>,
     /// The cluster ports of the proxies that have left `nodes` on purpose, and still run.
     pub stopping: Vec<Endpoint>,
-    /// The slots whose keys this node answers for. All, while a proxy before release 0.5 may
-    /// run, until this one stops.
+    /// The slots whose keys this node answers for. All, with `first_node_answers`.
     pub share: Share,
     /// This proxy's Sentinel port.
     pub sentinel: Option<Endpoint>,
@@ -93,8 +92,11 @@ pub struct View {
     pub refuges: [Vec<Endpoint>; 2],
     /// The ports that it announces to these clients.
     pub ports: [Option<u16>; 2],
-    /// Whether a proxy before release 0.5 may run. It cannot check short cursors, and owns no keys.
+    /// Whether a proxy before release 0.5 may run. It cannot check short cursors.
     pub needs_long_cursors: bool,
+    /// Whether nodes own no keys, and the first one lists all. All nodes must follow one rule, so
+    /// this holds while such a proxy may run, and for a product with `compatibility` 0.4.
+    pub first_node_answers: bool,
     /// The replicas that serve reads.
     pub replicas: Vec<Process>,
 }
@@ -113,6 +115,7 @@ impl View {
         let mut view = Self { number: list.number, is_leaving, is_current, ..Self::default() };
         let has_older_leader = list.number > 0 && !list.knows_short_cursors;
         view.needs_long_cursors = list.needs_long_cursors || has_older_leader;
+        view.first_node_answers = list.first_node_answers || view.needs_long_cursors;
         if let Some(node) = &node {
             view.nodes =
                 all(&|peer| only_if(peer.cluster_tls == me.cluster_tls, &peer.cluster_addr));
@@ -124,13 +127,12 @@ impl View {
             view.stopping = list.stopping.iter().filter_map(|it| Endpoint::parse(it)).collect();
             let place = view.nodes.iter().position(|other| other == node);
             view.share = match place {
-                Some(_) if view.needs_long_cursors => Share::ALL,
+                _ if view.first_node_answers => Share::ALL,
                 Some(place) => Share::of(place, view.nodes.len()),
-                None if view.needs_long_cursors && !is_leaving => Share::ALL,
                 None => Share::NONE,
             };
             // The others send clients to a proxy that starts before it finds itself in the list.
-            view.redirects = !is_gone && !view.share.is_all() && (is_leaving || place.is_some());
+            view.redirects = !is_gone && place.map_or(is_leaving, |_| !view.share.is_all());
         }
         if let Some(sentinel) = &sentinel {
             view.sentinels =
@@ -151,6 +153,12 @@ impl View {
     #[must_use]
     pub fn has_other_nodes(&self) -> bool {
         self.nodes.iter().any(|node| Some(node) != self.node.as_ref())
+    }
+
+    /// Whether this is the oldest node.
+    #[must_use]
+    pub fn is_first(&self) -> bool {
+        self.node.is_some() && self.nodes.first() == self.node.as_ref()
     }
 
     /// Each node with its slots.

@@ -8,6 +8,8 @@ mod from_group;
 pub use codis_proto::meta::v1::{Access, ScriptKeys};
 pub use from_group::{NotATopology, from_group};
 
+use codis_proto::meta::v1::OwnReplicas;
+use codis_state::compatibility::Compatibility;
 use codis_state::placement::Placement;
 
 use crate::slots::SLOT_COUNT;
@@ -28,7 +30,7 @@ pub struct WriteAcks {
 }
 
 /// What follows from the product's settings for all proxies. The default applies without a metadata
-/// group, and before cluster version 4.
+/// group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rules {
     /// What happens if a script uses a key of another server.
@@ -41,6 +43,8 @@ pub struct Rules {
     pub checks_functions: bool,
     /// Whether clients may write.
     pub access: Access,
+    /// The release whose defaults and meanings apply.
+    pub compatibility: Compatibility,
 }
 
 impl Rules {
@@ -94,7 +98,7 @@ pub struct Group {
     pub write_acks: WriteAcks,
     /// The names of the replicas that count for that; `None` for all. See
     /// [`codis_state::own_replicas`].
-    pub own_replicas: Option<Arc<[String]>>,
+    pub own_replicas: Option<Arc<OwnReplicas>>,
     /// What is known about its master.
     pub tenure: Tenure,
 }

@@ -100,14 +100,26 @@ fn a_function_is_checked_as_a_script_is_and_clients_see_their_own_library() {
 }
 
 #[test]
-fn a_library_without_checks_runs_and_status_names_it_until_it_is_loaded_again() {
+fn the_leader_adds_checks_to_a_library_and_status_names_one_that_cannot_have_any() {
     let Some(bed) = start() else { return };
+    let hidden = "#!lua name=hidden
+redis.register_function('Run', function(keys, args) return loadstring and 1 end)";
     for [master, _] in &bed.servers {
-        assert_eq!(master.client().call(&["FUNCTION", "LOAD", LIBRARY]).error(), None);
+        for library in [LIBRARY, hidden] {
+            assert_eq!(master.client().call(&["FUNCTION", "LOAD", library]).error(), None);
+        }
     }
     let mut client = bed.proxies[0].client();
-    assert_eq!(put(&mut client, 2).items(), [1, 1, 1].map(Value::Integer));
-    eventually("status names it", || problems(&bed, "ScriptUnchecked").contains("script put of"));
-    assert_eq!(client.call(&["FUNCTION", "LOAD", "REPLACE", LIBRARY]).error(), None);
-    assert!(is_refused(&put(&mut client, 2)));
+    eventually("the function is checked", || {
+        let reply = put(&mut client, 2);
+        assert!(is_refused(&reply) || reply.items().len() == 3, "{reply:?}");
+        is_refused(&reply)
+    });
+    let listed = client.run("FUNCTION LIST LIBRARYNAME shop WITHCODE");
+    assert_eq!(listed.items()[0].items().last(), Some(&Value::bulk(LIBRARY)));
+    client.run("FCALL RUN 1 key");
+    eventually("status names only the other", || {
+        let unchecked = problems(&bed, "ScriptUnchecked");
+        unchecked.contains("script RUN of") && !unchecked.contains("script put of")
+    });
 }

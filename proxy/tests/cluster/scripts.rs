@@ -97,7 +97,15 @@ fn a_script_lists_all_keys_of_its_pattern_or_is_refused() {
     let mut run = |call: &str, pattern: &str| {
         client.call(&["EVAL", &format!("return redis.call({call})"), "1", pattern]).error()
     };
-    assert_eq!(run("'keys', KEYS[1]", "{together}*"), None);
+    for pattern in ["{together}*", "*:{u1}", "c?rt:{u1}:*", "[a-c]*{u1}", "\\*\\{u1}"] {
+        assert_eq!(run("'keys', KEYS[1]", pattern), None, "{pattern}");
+        assert_eq!(run("'scan', 0, 'MATCH', KEYS[1]", pattern), None, "{pattern}");
+    }
+    for pattern in ["*:{u*}", "*:{u[12]}", "*[{u1}]", "[\\]{u1}]", "*{u1"] {
+        assert!(run("'keys', KEYS[1]", pattern).is_some_and(|it| it.contains(STRAY)), "{pattern}");
+    }
+    let other_tag = run("'keys', '*:{red}'", "{apple}");
+    assert!(other_tag.is_some_and(|error| error.contains(STRAY)));
     for (call, advice) in [
         ("'keys', KEYS[1]", OWN_DATABASE),
         ("'scan', 0, 'MATCH', KEYS[1]", OWN_DATABASE),

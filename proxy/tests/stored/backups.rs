@@ -38,12 +38,16 @@ fn restore_and_continue(fixture: &Fixture) {
     let mut restore = |store: &str, at: &str| {
         admin.run(&format!("backup verify {}", from(store)));
         assert_eq!(client.run("FLUSHALL"), Value::ok());
-        assert_eq!(client.run("FUNCTION FLUSH"), Value::ok());
+        // The first restore meets the product's own library, which is no conflict.
+        if store != "scheduled" {
+            assert_eq!(client.run("FUNCTION FLUSH"), Value::ok());
+        }
         let proxy = fixture.address(fixture::PROXY);
         let plan = admin.run(&format!(
             "backup restore {} {at} --to redis://:fixture@{proxy} --confirm",
             from(store)
         ));
+        assert!(!plan.contains("compatibility="), "it advises another release: {plan}");
         if fixture.has("expected/users.json") {
             for command in RULE_AND_USERS {
                 assert!(plan.contains(command), "{store} lacks `{command}`: {plan}");

@@ -67,6 +67,7 @@ section! {
         policy: String = "maxmemory_policy",
         machine_bytes: u64 = "total_system_memory",
         libraries: u64 = "number_of_libraries",
+        functions: u64 = "number_of_functions",
     }
 }
 

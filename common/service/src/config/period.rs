@@ -8,8 +8,7 @@ use std::time::Duration;
 /// A length of time.
 ///
 /// Written as numbers with units, such as `1h30m` or `10 min`, as `01:30:00`, as in ISO 8601
-/// (`PT90M`), or as a plain number of seconds. `M` is read as minutes, so a value that can be
-/// longer than a month needs [`Period::up_to`] or [`Period::ambiguity`].
+/// (`PT90M`), or as a plain number of seconds. `M` is read as minutes; see [`Period::ambiguity`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Period(pub Duration);
 
@@ -48,9 +47,6 @@ const UNITS: [(&[&str], u64); 10] = [
 ];
 
 impl Period {
-    /// The unit `mo`: 30 days.
-    pub const MONTH: Self = Self(Duration::from_nanos(30 * DAY));
-
     /// `n` milliseconds.
     #[must_use]
     pub const fn from_millis(n: u64) -> Self {
@@ -66,12 +62,11 @@ impl Period {
     /// Parses a time that is at most `max`.
     ///
     /// # Errors
-    /// It is no time or too long, or it could also mean months.
+    /// It is no time or too long.
     pub fn up_to(text: &str, max: Duration) -> Result<Self, UnitError> {
-        match (Self::ambiguity(text).filter(|_| max > Self::MONTH.0), text.parse::<Self>()) {
-            (Some(error), _) => Err(error),
-            (None, Ok(period)) if period.0 > max => Err(Flaw::Above(Self(max).in_days()).of(text)),
-            (None, parsed) => parsed,
+        match text.parse::<Self>()? {
+            period if period.0 > max => Err(Flaw::Above(Self(max).in_days()).of(text)),
+            period => Ok(period),
         }
     }
 
@@ -304,17 +299,19 @@ mod tests {
     }
 
     #[test]
-    fn a_capital_m_is_refused_with_both_readings_where_months_are_possible() {
+    fn a_capital_m_means_minutes_and_has_a_second_reading_where_it_may_mean_months() {
         let up_to = |text, days: u64| {
             Period::up_to(text, Duration::from_secs(days * 86_400)).map_err(|it| it.to_string())
         };
         let message = "\"3M\" can mean 3 minutes or 3 months; write \"3min\" or \"3mo\"";
-        assert_eq!(up_to("3M", 31), Err(message.into()));
-        assert!(up_to("1y6M", 3650).is_err_and(|error| error.contains("or 6 months")));
-        assert!(up_to("1y6M", 3650).is_err_and(|error| error.ends_with("or \"1y6mo\"")));
-        assert!(up_to("1M 2d", 365).is_err_and(|error| error.contains("or 1 months")));
-        for (text, days) in [("3M", 30), ("3m", 31), ("3MIN", 31), ("0H3M", 31), ("180000MS", 31)] {
-            assert_eq!(up_to(text, days), Ok(Period::from_secs(180)), "{text}");
+        let readings = |text| Period::ambiguity(text).map(|error| error.to_string());
+        assert_eq!(readings("3M"), Some(message.into()));
+        assert!(readings("1y6M").is_some_and(|error| error.contains("or 6 months")));
+        assert!(readings("1y6M").is_some_and(|error| error.ends_with("or \"1y6mo\"")));
+        assert!(readings("1M 2d").is_some_and(|error| error.contains("or 1 months")));
+        for text in ["3M", "3m", "3MIN", "0H3M", "180000MS"] {
+            assert_eq!(readings(text).is_some(), text == "3M");
+            assert_eq!(up_to(text, 365), Ok(Period::from_secs(180)), "{text}");
         }
         assert_eq!(up_to("3mo", 30), Err("\"3mo\" is more than 30d".into()));
     }

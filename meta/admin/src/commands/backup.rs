@@ -44,7 +44,7 @@ pub(crate) enum BackupCommand {
         #[arg(long, value_name = "URL", value_parser = url, required_unless_present = "off")]
         to: Option<String>,
         /// The time between two snapshots of all groups
-        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = whole_seconds)]
+        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = interval)]
         every: u64,
         /// How far back a restore must be possible, such as 7d, 4w or 3mo. Older backups of the
         /// schedule are deleted
@@ -127,6 +127,14 @@ fn whole_seconds(text: &str) -> Result<u64, String> {
     (seconds > 0).then_some(seconds).ok_or_else(|| "give at least 1s".to_owned())
 }
 
+fn interval(text: &str) -> Result<u64, String> {
+    let seconds = whole_seconds(text)?;
+    if let Some(readings) = Period::ambiguity(text) {
+        eprintln!("warning: --every is {}, but {readings}", Period::from_secs(seconds));
+    }
+    Ok(seconds)
+}
+
 /// The value of `--keep`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Retention {
@@ -136,6 +144,10 @@ pub(crate) struct Retention {
 }
 
 fn retention(text: &str) -> Result<Retention, String> {
+    // Of all times, only this one deletes data if its months are read as minutes.
+    if let Some(readings) = Period::ambiguity(text) {
+        return Err(readings.to_string());
+    }
     let number = |text: &str| text.trim().parse::<u64>().ok();
     let before_m = text.trim().strip_suffix('m');
     if let Some((years, rest)) = before_m.and_then(|time| time.split_once('y'))
@@ -151,16 +163,25 @@ fn retention(text: &str) -> Result<Retention, String> {
 }
 
 impl Retention {
-    /// Its seconds. Minutes that end before the next backup were probably meant as months.
-    fn seconds_with(self, every_s: u64) -> Result<u64, Failure> {
+    /// Minutes that end before the next backup were probably meant as months.
+    fn refuse_ambiguous(self, every_s: u64) -> Result<(), Failure> {
         let Some(number) = self.minutes.filter(|_| self.seconds < every_s) else {
-            return Ok(self.seconds);
+            return Ok(());
         };
         Err(Failure::Said(format!(
             "--keep {number}m is shorter than --every, and can mean {number} minutes or {number} \
              months; write {number}min or {number}mo"
         )))
     }
+}
+
+/// What a new schedule does to the backups in its store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RetentionEffect {
+    None,
+    /// They expire earlier, but none has expired yet.
+    Shortens,
+    MayDelete,
 }
 
 impl From<BackupError> for Failure {
@@ -174,7 +195,7 @@ impl Session {
         match command {
             BackupCommand::Create { to, wait } => self.create_backup(to, wait).await,
             BackupCommand::Schedule { to, every, keep, continuous, consent, .. } => {
-                let (every_s, keep_s) = (every, keep.seconds_with(every)?);
+                let (every_s, keep_s) = (every, keep.seconds);
                 let schedule = to.map(|url| meta::BackupSchedule {
                     url,
                     every_s,
@@ -182,10 +203,8 @@ impl Session {
                     continuous,
                     since_unix_ms: 0,
                 });
-                if let Some(new) = &schedule
-                    && self.shortens_retention(new).await?
-                {
-                    confirm::ask("this deletes backups earlier", consent.confirm)?;
+                if let Some(new) = &schedule {
+                    self.confirm_retention(new, keep, consent).await?;
                 }
                 let what = backups::schedule(schedule.as_ref());
                 let request = api::ScheduleBackupsRequest { call: self.named(), schedule };
@@ -208,8 +227,30 @@ impl Session {
         Ok(self.client.call(api::GetBackupsRequest {}, Api::get_backups).await?)
     }
 
-    /// Whether a schedule would delete backups that are kept now. Prints which.
-    async fn shortens_retention(&mut self, new: &meta::BackupSchedule) -> Result<bool, Failure> {
+    /// Asks before backups are kept for less time. A script needs `--confirm` only to delete some.
+    async fn confirm_retention(
+        &mut self,
+        new: &meta::BackupSchedule,
+        keep: Retention,
+        consent: Consent,
+    ) -> Result<(), Failure> {
+        let is_strict = self.compatibility().await?.needs_consent_to_delete();
+        let effect = self.effect_on_backups(new).await?;
+        let deletes = effect == RetentionEffect::MayDelete;
+        if is_strict || deletes {
+            keep.refuse_ambiguous(new.every_s)?;
+        }
+        if effect == RetentionEffect::None {
+            return Ok(());
+        }
+        confirm::ask_if(is_strict && deletes, "this deletes backups earlier", consent.confirm)
+    }
+
+    /// What a schedule does to the backups that are kept now. Prints which it deletes.
+    async fn effect_on_backups(
+        &mut self,
+        new: &meta::BackupSchedule,
+    ) -> Result<RetentionEffect, Failure> {
         let request = api::ScheduleBackupsRequest { call: None, schedule: Some(new.clone()) };
         let lost = match self.client.call(request, Api::check_backup_schedule).await {
             // Members before release 0.5 do not check.
@@ -217,12 +258,21 @@ impl Session {
                 let old = self.backups().await?.stored.and_then(|stored| stored.schedule);
                 let url = new.url.trim_end_matches('/');
                 let old = old.filter(|old| old.url.trim_end_matches('/') == url);
-                return Ok(old.is_some_and(|old| old.keep_s > new.keep_s));
+                let is_shorter = old.is_some_and(|old| old.keep_s > new.keep_s);
+                return Ok(if is_shorter {
+                    RetentionEffect::MayDelete
+                } else {
+                    RetentionEffect::None
+                });
             }
             checked => checked?.problems,
         };
         lost.iter().for_each(|lost| eprintln!("warning: {}", output::problem(lost)));
-        Ok(!lost.is_empty())
+        Ok(match lost.first().map(|expiry| expiry.arguments.get("count")) {
+            None => RetentionEffect::None,
+            Some(Some(count)) if count == "0" => RetentionEffect::Shortens,
+            Some(_) => RetentionEffect::MayDelete,
+        })
     }
 
     async fn create_backup(&mut self, url: String, wait: bool) -> Result<(), Failure> {

@@ -11,6 +11,7 @@ use codis_member::client::Api;
 use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
+use codis_state::compatibility::Compatibility;
 use codis_state::placement::{programs, shown, whole_database};
 use codis_state::version::V5;
 use std::time::{Duration, Instant};
@@ -47,7 +48,7 @@ pub(crate) enum PlacementCommand {
         #[arg(long, conflicts_with = "program", required_unless_present_any = ["program", "whole"])]
         tag: Option<String>,
         /// Make the database act as one Redis: keys with hash tags follow the rule too. This is the
-        /// default for a new rule with --db and without --keys
+        /// default for a new rule with --db and without --keys, unless `compatibility` is 0.4
         #[arg(long, requires = "db", conflicts_with_all = ["keys", "program"])]
         whole: bool,
         /// Leave the keys of the database that have hash tags in the slots of these
@@ -170,8 +171,14 @@ impl Session {
         let stored = self.last_rules().await?.into_iter().find(is_it);
         let status =
             self.client.call(api::GetStatusRequest { brief: true }, Api::get_status).await?;
-        let is_supported =
-            status.upgrade.is_some_and(|it| it.cluster_version >= V5 && it.proxies.is_empty());
+        // The same proxies are too old for users.
+        let mut proxies = status.proxies.iter().flat_map(|all| &all.proxies);
+        let has_older_proxy = proxies.any(|proxy| {
+            proxy.connected && proxy.model.as_ref().is_some_and(|model| model.ignores_users)
+        });
+        let version = status.upgrade.as_ref().map_or(0, |upgrade| upgrade.cluster_version);
+        let is_supported = version >= V5 && !has_older_proxy;
+        let is_default = is_supported && Compatibility::of_status(&status).places_whole_databases();
         if insists && !is_supported {
             return Err(Failure::Said(
                 "a whole database cannot be placed yet: finish the upgrade of all members and \
@@ -181,7 +188,7 @@ impl Session {
         }
         let mut rule = whole_database(database);
         rule.tag = tag.or(stored.as_ref().map(|stored| stored.tag.clone())).unwrap_or(rule.tag);
-        rule.whole = insists || stored.as_ref().map_or(is_supported, |stored| stored.whole);
+        rule.whole = insists || stored.as_ref().map_or(is_default, |stored| stored.whole);
         let replaced = stored.filter(|stored| rule.whole && !stored.whole);
         Ok((replaced.into_iter().collect(), vec![rule]))
     }
@@ -268,7 +275,9 @@ impl Session {
         let given = Consent { confirm: consent.confirm || is_overflow };
         self.ask_before_moves(&checked, "keys will move to other groups", given)?;
         if is_overflow {
-            confirm::ask("this change of the rules makes a server evict keys", consent.confirm)?;
+            let is_needed = self.compatibility().await?.needs_consent_to_delete();
+            let what = "this change of the rules makes a server evict keys";
+            confirm::ask_if(is_needed, what, consent.confirm)?;
         }
         let mut changed = self.edit_placement(remove.clone(), add.clone()).await?;
         if detach {

@@ -5,6 +5,7 @@ use codis_conventions::shell;
 use codis_member::users::megabytes;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::PlacementRule;
+use codis_state::compatibility;
 
 pub(super) struct Missing {
     pub(super) rules: Vec<PlacementRule>,
@@ -31,7 +32,10 @@ impl Missing {
             None => layout.settings.iter().collect(),
             Some(present) => {
                 let differing = present.settings.iter().filter_map(|setting| {
-                    let value = layout.settings.get(&setting.name).unwrap_or(&setting.default);
+                    // Its default is the release that made the backup, which is unknown.
+                    let default =
+                        (setting.name != compatibility::SETTING).then_some(&setting.default);
+                    let value = layout.settings.get(&setting.name).or(default)?;
                     (*value != setting.value).then_some((&setting.name, value))
                 });
                 differing.collect()

@@ -43,9 +43,10 @@ pub(crate) struct Order {
     /// Exit when the work has ended; this is the default
     #[arg(long, conflicts_with = "detach")]
     wait: bool,
-    /// Fail when one obstacle has lasted for this long; 0 for never. The leader keeps trying
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, conflicts_with = "detach")]
-    give_up_after: u64,
+    /// Fail when one obstacle has lasted for this long; 0 for never. The leader keeps trying. The
+    /// default is 30, or 0 if `compatibility` is 0.4
+    #[arg(long, value_name = "SECONDS", conflicts_with = "detach")]
+    give_up_after: Option<u64>,
 }
 
 #[derive(Debug, Args)]
@@ -231,6 +232,10 @@ impl Session {
                     ));
                 }
             }
+            let give_up_after = match order.give_up_after {
+                Some(seconds) => Duration::from_secs(seconds),
+                None => self.compatibility().await?.give_up_after(),
+            };
             let mut expect_epoch = plan.epoch;
             if let Some(users_change) = users_change {
                 // If another change comes between, the goal is planned again.
@@ -257,9 +262,7 @@ impl Session {
                     return self.output.line("codis.admin.v1.Changed", &changed, text);
                 }
                 Ok(_) => {
-                    return self
-                        .follow_goal(number, Duration::from_secs(order.give_up_after))
-                        .await;
+                    return self.follow_goal(number, give_up_after).await;
                 }
             }
         }

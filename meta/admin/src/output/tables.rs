@@ -7,6 +7,7 @@ use codis_member::load;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::{BigKey, HotKey, KeyWriter};
 use codis_proto::meta::v1 as meta;
+use codis_state::compatibility::Compatibility;
 use codis_state::ranges;
 use comfy_table::presets::UTF8_BORDERS_ONLY;
 use comfy_table::{Cell, Color, ContentArrangement, Table};
@@ -33,8 +34,13 @@ fn judged(text: impl ToString, good: bool) -> Cell {
 
 /// The complete status, part by part.
 pub(crate) fn status(status: &api::Status) -> String {
-    let version = status.upgrade.as_ref().map(|upgrade| upgrade.cluster_version);
-    let version = version.map(|number| format!(", cluster version {number}")).unwrap_or_default();
+    let version = status.upgrade.as_ref().map_or_else(String::new, |upgrade| {
+        let (number, kept) = (upgrade.cluster_version, Compatibility::of_status(status));
+        match kept == Compatibility::of_version(number) {
+            true => format!(", cluster version {number}"),
+            false => format!(", cluster version {number}, compatibility {}", kept.release()),
+        }
+    });
     let mut parts = vec![format!(
         "product {}, epoch {}, servers fenced at epoch {}{version}",
         status.product, status.epoch, status.fence_epoch

@@ -118,7 +118,7 @@ async fn order_all(
     what: What,
     limit: Duration,
 ) -> Vec<Result<()>> {
-    join_all(proxies.keys().map(|token| product.order(token, what, limit))).await
+    join_all(proxies.keys().map(|token| product.order(token, what.clone(), limit))).await
 }
 
 impl Cutter {

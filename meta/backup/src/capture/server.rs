@@ -40,10 +40,13 @@ async fn log_in(product: &dyn Product, address: &str) -> Result<Socket> {
 impl ServerConnection {
     /// Connects to any server, and logs in.
     pub async fn connect(product: &dyn Product, address: &str) -> Result<Self> {
-        Ok(Self {
-            address: address.to_owned(),
-            client: Client::new(log_in(product, address).await?),
-        })
+        Ok(Self::new(address, log_in(product, address).await?))
+    }
+
+    /// Uses a socket that has logged in.
+    #[must_use]
+    pub fn new(address: &str, socket: Socket) -> Self {
+        Self { address: address.to_owned(), client: Client::new(socket) }
     }
 
     /// Connects to a group's master. A process that has restarted may have lost the data, so it
@@ -93,6 +96,11 @@ impl ServerConnection {
     pub async fn call(&mut self, words: &[&str]) -> Result<Value> {
         let reply = self.ask(&[request(words)]).await?.pop().unwrap_or(Value::Nil);
         good(reply).map_err(|error| self.failed(without_arguments(&error.to_string())))
+    }
+
+    /// Runs requests as a transaction. Returns `None` if a watched key has changed.
+    pub async fn transact(&mut self, requests: Vec<Request>) -> Result<Option<Vec<Value>>> {
+        in_time(&self.address, self.client.transact(requests)).await
     }
 
     /// What the server says about its replication.

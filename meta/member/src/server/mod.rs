@@ -19,7 +19,7 @@
 //! **Its parts** know nothing of it.
 //!
 //! - `link`: the proxies' streams. `live`: the content of open web pages. `backups`: makes backups
-//!   of the data while this member leads.
+//!   of the data while this member leads. `libraries`: adds checks to function libraries.
 //! - `counters`: events, for the metrics. `finder`: the latest list of proxies. `tries`: wrong
 //!   passwords. `votes`: gives new members their vote. `recovery`: checks a restored topology.
 //! - `accept`: accepts connections and limits unauthenticated ones. [`Tls`]: the certificate of the
@@ -40,6 +40,7 @@ mod finder;
 pub(crate) mod forward;
 mod health;
 pub(crate) mod http;
+mod libraries;
 mod link;
 mod link_service;
 mod live;

@@ -14,6 +14,7 @@ use tonic::Status;
 use super::backups::{self, Backups, ServerAccess};
 use super::counters::Counters;
 use super::finder::Finder;
+use super::libraries::Libraries;
 use super::link::Links;
 use super::live::Live;
 use super::refused::stopping;
@@ -74,6 +75,7 @@ pub(crate) struct Serving {
     pub(super) finder: Finder,
     pub(super) upgrade: Arc<Upgrade>,
     pub(super) backups: Arc<Backups>,
+    pub(super) libraries: Arc<Libraries>,
     pub(super) standby: Standby,
     pub(super) shape: parking_lot::Mutex<Findings>,
     /// The host names of members, proxies and sentinels.
@@ -200,6 +202,7 @@ impl Services {
         let upgrade = Upgrade::start(&node, &peers, &links, &mut tasks);
         let product = backups::product(&node, &links, access);
         let backups = Backups::start(&node, &product, &mut tasks);
+        let libraries = Libraries::start(&node, (&links, &servers), &product, &mut tasks);
         let standby = standby::of(&node, (&peers, &links), product, (standby, &about));
         tasks.spawn(standby.clone().run());
         let (finder, hosts) = (Finder::default(), Arc::<Names>::default());
@@ -215,6 +218,7 @@ impl Services {
             finder,
             upgrade,
             backups,
+            libraries,
             standby,
             shape: parking_lot::Mutex::default(),
             hosts,

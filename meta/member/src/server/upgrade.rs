@@ -10,6 +10,7 @@ use std::time::Duration;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::VERSION;
+use codis_state::compatibility::Compatibility;
 use futures_util::future::join_all;
 use pb::Presence;
 use pb::command::Change;
@@ -54,8 +55,15 @@ impl Upgrade {
             cluster_version: data.version,
             version_max: VERSION,
             members: if is_raised { Vec::new() } else { self.members.borrow().clone() },
-            proxies: older_proxies(data, &self.links.protocols()),
+            proxies: older_proxies(data, &self.links.protocols(), VERSION),
+            compatibility: Compatibility::of(data).release().to_owned(),
         }
+    }
+
+    /// Whether all members and proxies support what a cluster version has added. That stays true
+    /// during the upgrade to a later one.
+    pub(super) fn has_reached(&self, data: &pb::State, version: u32) -> bool {
+        data.version >= version && older_proxies(data, &self.links.protocols(), version).is_empty()
     }
 
     async fn run(self: Arc<Self>, node: Node, peers: Peers) {
@@ -89,17 +97,17 @@ async fn older_members(node: &Node, peers: &Peers) -> Vec<u64> {
     join_all(others.map(is_older)).await.into_iter().flatten().collect()
 }
 
-/// The proxies that may not support the newest version. `connected` has the versions of the proxies
-/// with a stream.
+/// The proxies that may not support the `wanted` version. `connected` has the versions of the
+/// proxies with a stream.
 ///
 /// A stopped proxy counts until another one serves with the new release. Otherwise an operator
 /// could not go back if the first new proxy does not work.
-fn older_proxies(data: &pb::State, connected: &BTreeMap<String, u32>) -> Vec<String> {
-    let is_proven = connected.values().any(|version| *version >= VERSION);
+fn older_proxies(data: &pb::State, connected: &BTreeMap<String, u32>, wanted: u32) -> Vec<String> {
+    let is_proven = connected.values().any(|version| *version >= wanted);
     let is_older = |proxy: &&pb::Proxy| match (proxy.presence(), connected.get(&proxy.token)) {
-        (Presence::Stopped, _) => data.version < VERSION && !is_proven,
-        (_, Some(version)) => *version < VERSION,
-        (_, None) => data.version < VERSION,
+        (Presence::Stopped, _) => data.version < wanted && !is_proven,
+        (_, Some(version)) => *version < wanted,
+        (_, None) => data.version < wanted,
     };
     data.proxies.values().filter(is_older).map(|proxy| proxy.token.clone()).collect()
 }
@@ -117,7 +125,7 @@ mod tests {
             data.proxies.insert(token.into(), proxy);
             connected.extend(protocol.map(|protocol| (token.to_owned(), protocol)));
         }
-        older_proxies(&data, &connected)
+        older_proxies(&data, &connected, VERSION)
     }
 
     #[test]
@@ -130,6 +138,16 @@ mod tests {
         ];
         assert_eq!(older(2, &proxies), ["lost", "not yet here", "old"]);
         assert_eq!(older(VERSION, &proxies), ["old"]);
+    }
+
+    #[test]
+    fn a_proxy_of_the_last_release_keeps_the_features_of_that_release() {
+        let proxy = pb::Proxy { presence: Presence::Online.into(), ..Default::default() };
+        let proxies = [(String::new(), proxy)].into();
+        let data = pb::State { version: VERSION - 1, proxies, ..Default::default() };
+        let connected = [(String::new(), VERSION - 1)].into();
+        let older = |wanted| older_proxies(&data, &connected, wanted).len();
+        assert_eq!([VERSION - 1, VERSION].map(older), [0, 1]);
     }
 
     #[test]

@@ -340,8 +340,14 @@ async fn an_operator_makes_a_proxy_reload_its_settings_and_gets_the_result() {
         assert!(matches!(order.what, Some(What::Reload(_))));
         // Release 0.2 sends no problems.
         let (number, error) = (order.number, error.to_owned());
-        let done =
-            Done { acl_log: Vec::new(), number, notes: notes.clone(), error, problems: Vec::new() };
+        let done = Done {
+            library: None,
+            acl_log: Vec::new(),
+            number,
+            notes: notes.clone(),
+            error,
+            problems: Vec::new(),
+        };
         proxy.say(proxy_message::Body::Done(done)).await;
         match answer.await.expect("it did not panic") {
             Ok(done) => assert_eq!(done.into_inner().notes, notes),

@@ -140,7 +140,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     ) -> Result<(), Trouble> {
         let count_min = if let Safe::AtReplicas(count) = safe { count as usize } else { 1 };
         let (group, by_acks) = (target.group, matches!(safe, Safe::AtReplicas(_)));
-        let own = move |state: &pb::State| own_replicas::of(state.groups.get(&group)?);
+        let own = move |state: &pb::State| own_replicas::of(state, state.groups.get(&group)?);
         let most = WAIT_MAX.min(rules.deadline);
         let until = self.net.now() + most;
         let (mut marker, mut outside) = (Some(self.marker()), 0);
@@ -157,7 +157,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let counted = usize::try_from(count(answers.pop())).unwrap_or(0);
             outside = own.zip(list).map_or(0, |(own, list)| {
                 let listed = Replication::parse(&list.into_text()).acknowledged();
-                own_replicas::outside(&own.names, listed, counted)
+                own_replicas::outside(&own, listed, counted)
             });
             if counted >= count_min + outside {
                 return Ok(());

@@ -95,7 +95,7 @@ pub(crate) fn convert(data: &mut pb::State) {
     // Proxies register again, and name their processes.
     data.proxies.values_mut().for_each(|proxy| proxy.process = 0);
     // Settings keep their values, even if the default has changed.
-    for spec in settings::SPECS {
+    for spec in settings::SPECS.iter().filter(|spec| spec.since == V1) {
         let value = settings::text(data, spec.setting).to_owned();
         if value == spec.default {
             data.settings.remove(spec.name);

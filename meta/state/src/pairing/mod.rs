@@ -226,6 +226,10 @@ fn follow(data: &mut pb::State, step: &Follow) -> Result<(), Refusal> {
         in_phase(data, &phases, "only a product at rest can begin to follow")?;
     }
     refuse_busy(data)?;
+    if data.version >= version::V6 && !step.compatibility.is_empty() {
+        let setting = (crate::compatibility::SETTING.to_owned(), step.compatibility.clone());
+        crate::settings::set_values(data, &[setting].into())?;
+    }
     // A repeated command keeps the data that it has copied.
     let is_repeated = access(data) == pb::Access::Standby;
     let known = data.pairing.take().unwrap_or_default();

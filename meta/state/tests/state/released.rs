@@ -11,6 +11,7 @@ use std::path::Path;
 use std::process::Command;
 
 use codis_proto::meta::v1 as pb;
+use codis_state::version::V4;
 use codis_state::{State, VERSION, invariants, topology};
 use pb::command::Change;
 use prost::Message as _;
@@ -57,14 +58,15 @@ fn logs() -> Vec<std::path::PathBuf> {
 #[test]
 fn the_log_of_each_release_gives_the_bytes_that_the_release_gave() {
     let commands: Vec<usize> = logs().iter().map(|path| replay(path, |_| ())).collect();
-    assert!(commands.len() >= 4 && commands.iter().all(|count| *count > 2000), "{commands:?}");
+    assert!(commands.len() >= 5 && commands.iter().all(|count| *count > 2000), "{commands:?}");
 }
 
 #[test]
 fn no_setting_joins_a_released_version() {
     let specs = codis_state::settings::SPECS;
-    let counts = [1, 2, 3, 4].map(|version| specs.iter().filter(|it| it.since == version).count());
-    assert_eq!(counts, [20, 5, 1, 5], "members of that release would refuse a new one");
+    let counts =
+        [1, 2, 3, 4, 5].map(|version| specs.iter().filter(|it| it.since == version).count());
+    assert_eq!(counts, [20, 5, 1, 5, 1], "members of that release would refuse a new one");
 }
 
 #[test]
@@ -96,10 +98,11 @@ fn raising_the_version_changes_no_route_and_no_setting() {
             assert_eq!(*after.topology(), topology::of(after.data()));
             assert_eq!(settings(&after), settings(before));
             let fails_over = after.topology().groups.iter().any(|group| group.failing_over);
-            if before.version() == codis_state::version::V4 && !fails_over {
+            if before.version() > V4 || before.version() == V4 && !fails_over {
                 let mut expected = before.topology().clone();
                 if let Some(rules) = &mut expected.rules {
                     (rules.checks_functions, expected.epoch) = (true, expected.epoch + 1);
+                    rules.compatibility = before.version();
                 }
                 return assert_eq!(*after.topology(), expected);
             }
@@ -107,7 +110,7 @@ fn raising_the_version_changes_no_route_and_no_setting() {
             let report = pb::ScriptKeys::Report.into();
             let rules = (!before.topology().groups.is_empty())
                 .then(|| after.topology().rules.unwrap_or_default())
-                .map(|rules| pb::ProxyRules { script_keys: report, ..rules });
+                .map(|rules| pb::ProxyRules { script_keys: report, compatibility: V4, ..rules });
             let epoch = before.epoch() + u64::from(rules.is_some());
             let mut groups = before.topology().groups.clone();
             for (group, after) in groups.iter_mut().zip(&after.topology().groups) {

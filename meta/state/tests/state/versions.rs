@@ -217,3 +217,25 @@ fn a_log_that_the_second_release_has_continued_is_read_as_that_release_read_it()
     let undone = [0, 1].map(|slot| UndoneMove { slot, moved_to: 2 });
     assert_eq!(old.state.undone_moves(), undone);
 }
+
+#[test]
+fn the_default_of_a_setting_follows_the_compatibility_and_a_given_value_stays() {
+    use codis_state::settings::{Setting, text};
+    let mut group = Group::of_v1();
+    group.raise().unwrap();
+    for (name, value, expected) in [
+        ("failover_after", "5s", ["0.4", "30s"]),
+        ("compatibility", "0.5", ["0.5", "10s"]),
+        ("failover_busy_wait", "10s", ["0.5", "10s"]),
+        ("compatibility", "0.4", ["0.4", "10s"]),
+        ("failover_busy_wait", "", ["0.4", "30s"]),
+        ("compatibility", "", ["0.6", "10s"]),
+    ] {
+        let values = [(name.to_owned(), value.to_owned())].into();
+        group.newest(Change::SettingsSet(pb::SettingsSet { values })).unwrap();
+        group.raise().unwrap();
+        let state = State::from_snapshot(&group.state.snapshot()).unwrap();
+        let settings = [Setting::Compatibility, Setting::FailoverBusyWait];
+        assert_eq!(settings.map(|setting| text(state.data(), setting)), expected, "{name}={value}");
+    }
+}

@@ -3,11 +3,15 @@
 //! A *fact* is a line such as `status groups[1].out_of_sync = true`. `records/` has the facts of
 //! each situation, with the releases that gave them. `probes` collects them from the outside, so it
 //! also works on earlier releases: `make behaviour RELEASE=0.4 OF=FOLDER`.
+//!
+//! The situations here are only read. `upgraded` has replies to clients, and commands that change
+//! something.
 
 mod alerts;
 mod probes;
 mod record;
 mod stage;
+mod upgraded;
 
 use std::time::{Duration, Instant};
 

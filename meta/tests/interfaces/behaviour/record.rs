@@ -40,6 +40,12 @@ impl Record {
         self.entries().flat_map(|(releases, _)| releases.split(' ')).collect()
     }
 
+    /// The facts that one release gave.
+    pub(super) fn of(&self, release: &str) -> Facts {
+        let own = self.entries().filter(|(all, _)| all.split(' ').any(|one| one == release));
+        own.map(|(_, fact)| fact.to_owned()).collect()
+    }
+
     /// Adds the facts of a release that has none yet.
     pub(super) fn add(&mut self, release: &str, mut facts: Facts) {
         assert!(!self.releases().contains(release), "the facts of {release} never change");

@@ -1,6 +1,6 @@
 //! Changing settings at run time.
 
-use super::{Change, Period, ProxyConfig, Written};
+use super::{Change, ProxyConfig, Written};
 use codis_service::config::{Configuration, Table, hint};
 
 /// The setting that only the file changes. Its sections cannot be written as the value of a key.
@@ -60,11 +60,6 @@ impl ProxyConfig {
                 return Err(SetError::Value(name.into(), what.into()));
             }
             let given = from_text(value, &setting.written());
-            if let Some(readings) = setting.ambiguity(&given)
-                && self.clone().set(name, &Period::MONTH.to_string()).is_ok()
-            {
-                return Err(SetError::Value(name.into(), readings.to_string()));
-            }
             let taken = changed.setting_mut(name).ok_or_else(unknown)?.take(&given);
             taken.map_err(|what| SetError::Value(name.into(), what.to_string()))?;
         }

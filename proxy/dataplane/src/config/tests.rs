@@ -574,14 +574,24 @@ proptest! {
 }
 
 #[test]
-fn a_time_that_may_mean_months_is_refused_in_a_command_and_reported_in_a_file() {
+fn a_time_that_may_mean_months_means_minutes_and_is_reported_in_a_file() {
     let loaded = parse("session_recv_timeout = \"3M\"", "proxy.toml").expect("it still starts");
     let readings = "\"3M\" can mean 3 minutes or 3 months; write \"3min\" or \"3mo\"";
     let warning = format!("proxy.toml:1: session_recv_timeout is \"3m\", but {readings}");
     assert_eq!(loaded.warnings, [warning]);
     let mut config = loaded.config;
-    let refusal = SetError::Value("session_recv_timeout".into(), readings.into());
-    assert_eq!(config.set("session_recv_timeout", "3M"), Err(refusal));
-    assert_eq!(config.set("failover_wait", "3M"), Ok(()), "it cannot last a month");
-    assert_eq!([config.session_recv_timeout, config.failover_wait], [Period::from_secs(180); 2]);
+    assert_eq!(config.session_recv_timeout, Period::from_secs(180));
+    assert_eq!(config.set("session_recv_timeout", "30M"), Ok(()));
+    assert_eq!(config.session_recv_timeout, Period::from_secs(1800));
+}
+
+#[test]
+fn only_a_ping_timeout_that_is_not_set_follows_the_product() {
+    use codis_state::compatibility::Compatibility;
+    for (value, seconds) in [("\"auto\"", [1, 0]), ("0", [0, 0]), ("\"1s\"", [1, 1])] {
+        let config = config(&format!("backend_ping_timeout = {value}"));
+        let timeout = |version| config.in_effect(Compatibility::of_version(version));
+        let found = [4, 5].map(|version| timeout(version).backend_ping_timeout);
+        assert_eq!(found, seconds.map(|seconds| Some(Period::from_secs(seconds))), "{value}");
+    }
 }

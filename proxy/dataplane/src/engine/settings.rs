@@ -55,8 +55,8 @@ pub struct Settings {
     pub reconnect_us_max: u64,
     /// See `backend_ping_period`; 0 for never.
     pub ping_us: u64,
-    /// See `backend_ping_timeout`; 0 for no timeout.
-    pub ping_timeout_us: u64,
+    /// See `backend_ping_timeout`; 0 for no timeout, `None` for the product's default.
+    pub ping_timeout_us: Option<u64>,
     /// After this time without a reply, a server counts as silent; 0 for never. Only tests change
     /// it.
     pub silent_us: u64,
@@ -88,7 +88,7 @@ pub struct HotKeySettings {
     pub databases: Vec<u16>,
 }
 
-fn us(duration: Duration) -> u64 {
+pub(super) fn us(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX / 4)
 }
 
@@ -136,7 +136,7 @@ impl Settings {
             connect_timeout_us: us(config.backend_connect_timeout.0),
             reconnect_us_max: us(config.backend_reconnect_max.0),
             ping_us: us(config.backend_ping_period.0),
-            ping_timeout_us: us(config.backend_ping_timeout.0),
+            ping_timeout_us: config.backend_ping_timeout.map(|time| us(time.0)),
             silent_us: 500_000,
             late_us: 50_000,
             shards: 1,
@@ -148,11 +148,5 @@ impl Settings {
                 .0
                 .map_or(u32::MAX, |limit| u32::try_from(limit.as_micros()).unwrap_or(u32::MAX)),
         }
-    }
-
-    /// How often a request without a reply is checked, in microseconds; 0 for never.
-    pub(crate) fn silence_step_us(&self) -> u64 {
-        let steps = [self.silent_us, self.ping_timeout_us.div_ceil(2)];
-        steps.into_iter().filter(|step| *step > 0).min().unwrap_or(0)
     }
 }

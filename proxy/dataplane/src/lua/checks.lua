@@ -15,7 +15,7 @@
 --   'channel'
 --   'select'        it is a database, which is used from now on
 --   'in'            the key is in the database `other`
---   'sort', 'list'  it begins all keys that match the pattern `other`, and ends with the byte 255
+--   'sort', 'list'  it stands for the keys that match the pattern `other`; the byte 255 is any text
 --   'all'           it stands for the keys of all databases
 local function __codis_refusal(name, kind, other)
   local state = __codis_state
@@ -23,7 +23,7 @@ local function __codis_refusal(name, kind, other)
     local mode, database, slots, rest = __codis_context:match('%z(.)(%d+):()')
     if not mode then return end
     slots, rest = __codis_context:sub(slots, slots + 127), __codis_context:sub(slots + 128)
-    state = { refuses = mode == '!', database = database, slots = slots, rest = rest, known = {} }
+    state = { mode = mode, database = database, slots = slots, rest = rest, known = {} }
     for i = 1, #__codis_keys do state.known[__codis_keys[i]] = true end
     __codis_state = state
   end
@@ -37,7 +37,7 @@ local function __codis_refusal(name, kind, other)
     state.database, state.known, __codis_context = name, {}, '^[^%s%S]'
     return
   end
-  if state.note and not state.refuses then return end
+  if state.note and state.mode == '?' then return end
   local database = kind == 'in' and tostring(other) or state.database
 
   local function here(tag)
@@ -63,7 +63,9 @@ local function __codis_refusal(name, kind, other)
   -- A key is where the rule for its whole database says, or else its hash tag, or else the first
   -- other rule. A channel is heard in its own slot, and in those of all rules that match its name.
   local tag, start, is_channel = name:match('^[^{]*{([^}]*)}'), name:byte(), kind == 'channel'
-  local rules, by_pattern = state.rules or __codis_rules, false
+  -- A wildcard before the tag also matches keys that have another hash tag first.
+  local is_partial = kind == 'list' and name:find('^[^{]*\255')
+  local rules = state.rules or __codis_rules
   state.rules = rules
   for i = 1, #rules, 4 do
     local is_whole = rules[i] == true
@@ -72,7 +74,7 @@ local function __codis_refusal(name, kind, other)
       and (is_channel or (rules[i + 1] or database) == database) then
       local placed, count = name:gsub(rules[i + 2], rules[i + 3], 1)
       if count == 1 and not is_channel then
-        tag, by_pattern = placed, not is_whole
+        tag, is_partial = placed, not is_whole
         break
       elseif count == 1 and here(placed) then
         return
@@ -87,8 +89,8 @@ local function __codis_refusal(name, kind, other)
     if state.slots == ('\255'):rep(128) then return end
   elseif here(tag or name) then
     if not kind then state.known[name] = true end
-    if kind ~= 'list' or not by_pattern then return end
-    -- The rule does not apply to keys with a hash tag, which the pattern may match too.
+    if kind ~= 'list' or not is_partial then return end
+    -- The pattern may also match keys that their own hash tags put elsewhere.
     what = 'part of '
   end
 
@@ -107,7 +109,8 @@ local function __codis_refusal(name, kind, other)
     state.remark = state.remark or text
   else
     state.note = state.note or text
-    if state.refuses then return text end
+    local is_name = kind ~= 'list' and kind ~= 'all'
+    if state.mode == '!' or state.mode == '+' and is_name then return text end
   end
 end
 
@@ -142,7 +145,23 @@ end
 local function __codis_glob(glob, star)
   local wild = star or glob:find('[*?[\\]')
   if not wild then return __codis_refusal(glob) end
-  return __codis_refusal(glob:sub(1, wild - 1) .. '\255', star and 'sort' or 'list', glob)
+  local start = glob:sub(1, wild - 1)
+  if star then return __codis_refusal(start .. '\255', 'sort', glob) end
+  -- A hash tag may follow wildcards, as in `*:{user}`.
+  local literal, at, in_class = {}, 1, false
+  while at <= #glob do
+    local char = glob:sub(at, at)
+    if char == '\\' then
+      at = at + 1
+      char = glob:sub(at, at)
+    elseif char:find(in_class and '%]' or '[*?[]') then
+      char, in_class = '\255', char == '['
+    end
+    if not in_class then literal[#literal + 1] = char end
+    at = at + 1
+  end
+  start = table.concat(literal):match('^[^{]*{[^}\255]*}') or start
+  return __codis_refusal(start .. '\255', 'list', glob)
 end
 
 -- The error for a whole request. The server says which arguments are keys.

@@ -5,6 +5,7 @@
 //! mode, the database, a colon and the slots of the server. A function also gets the placement
 //! rules in JSON, because its library outlasts them.
 
+use super::stray::Reach;
 use crate::slots::{SLOT_COUNT, SlotSet};
 use codis_state::placement::{Neighbours, Placement};
 
@@ -26,13 +27,33 @@ impl SlotBits {
     }
 }
 
+/// Which uses of other servers' keys fail. The others are only reported. Its byte is the mode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Refuses {
+    Nothing = b'?',
+    /// Keys and channels, but not commands that list or flush keys.
+    Names = b'+',
+    All = b'!',
+}
+
+impl Refuses {
+    /// Whether the checks have raised an error for this finding.
+    pub(crate) fn applies_to(self, reach: Reach) -> bool {
+        match reach {
+            Reach::Name => self != Self::Nothing,
+            Reach::List | Reach::Everything => self == Self::All,
+            Reach::Tagged => false,
+        }
+    }
+}
+
 /// What the checks need to know about a call.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Context<'a> {
     /// Those of its server.
     pub(crate) slots: &'a SlotBits,
-    /// Keys of other servers are refused, not only reported.
-    pub(crate) refuses: bool,
+    pub(crate) refuses: Refuses,
     pub(crate) database: u16,
     /// The key that has decided its slot.
     pub(crate) key: Option<&'a [u8]>,
@@ -42,7 +63,7 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     pub(crate) fn for_script(&self) -> Vec<u8> {
         let mut out = self.pattern();
-        out.extend_from_slice(if self.refuses { b"\0!" } else { b"\0?" });
+        out.extend_from_slice(&[0, self.refuses as u8]);
         out.extend_from_slice(itoa::Buffer::new().format(self.database).as_bytes());
         out.push(b':');
         out.extend_from_slice(&self.slots.0);

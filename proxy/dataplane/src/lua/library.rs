@@ -7,17 +7,16 @@
 use super::plan::{self, Check};
 use super::text::{checks, marked, part, parts_for, replaced};
 use super::{is_lua, parse, split_shebang};
+use codis_conventions::library::{BEFORE_LENGTH, CHECKED_BYTES_MAX, original};
 use memchr::memmem;
 
 /// What the name of a twin begins with.
 pub(crate) const TWIN: &[u8] = b"__codis_";
 
-/// What precedes the length of the client's code, at the very end.
-const BEFORE_LENGTH: &[u8] = b"--codis:";
-
-/// A library with checks. `None` if they would miss something, or it is not valid Lua.
-pub(crate) fn with_checks(library: &[u8]) -> Option<Vec<u8>> {
-    let library = original(library);
+/// A library with checks. `None` if they would miss something, or it is too large or invalid.
+#[must_use]
+pub fn with_checks(library: &[u8]) -> Option<Vec<u8>> {
+    let library = Some(original(library)).filter(|code| code.len() <= CHECKED_BYTES_MAX)?;
     let (shebang, code) = split_shebang(library).filter(|(shebang, _)| is_lua(shebang))?;
     let facts = parse::facts_of(code).filter(|facts| !facts.hides_code() && !facts.takes_dots)?;
     let mut plan = plan::of(facts);
@@ -50,16 +49,4 @@ pub(crate) fn with_checks(library: &[u8]) -> Option<Vec<u8>> {
     ]
     .concat();
     Some(text)
-}
-
-/// The client's own code of a library, with checks or without.
-pub(crate) fn original(library: &[u8]) -> &[u8] {
-    let inner = || {
-        let (rest, digits) = library.split_at(memmem::rfind(library, BEFORE_LENGTH)?);
-        let len: usize = std::str::from_utf8(&digits[BEFORE_LENGTH.len()..]).ok()?.parse().ok()?;
-        let end = memchr::memrchr(b']', rest.strip_suffix(b"]")?)?;
-        let code = &rest[end.checked_sub(len)?..end];
-        code.starts_with(b"#!").then_some(code)
-    };
-    inner().unwrap_or(library)
 }

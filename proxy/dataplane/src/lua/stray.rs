@@ -29,8 +29,8 @@ pub(crate) enum Reach {
     Name,
     /// The pattern of a command that lists keys. It may match some with hash tags.
     List,
-    /// Such a pattern whose keys are on the script's server, unless they have hash tags. That is
-    /// never refused.
+    /// Such a pattern whose keys are on the script's server, unless they have other hash tags.
+    /// That is never refused.
     Tagged,
     /// The keys of all databases.
     Everything,

@@ -2,6 +2,7 @@
 
 use super::stray::{self, Reach, Stray};
 use super::*;
+use codis_conventions::library::original;
 use codis_proto::meta::v1::PlacementRule;
 use codis_state::placement::{Placement, whole_database};
 
@@ -171,10 +172,10 @@ fn a_call_needs_no_checks_if_its_arguments_show_that_all_keys_are_in_its_slot() 
 fn a_library_with_checks_has_the_code_of_its_client() {
     for end in ["", "-- ]", "-- ]=", "-- ]=] ]===] ]=======]", "--codis:3"] {
         let own = format!("#!LUA name=l\nredis.register_function('f', function() end)\n{end}");
-        assert_eq!(library::original(own.as_bytes()), own.as_bytes());
+        assert_eq!(original(own.as_bytes()), own.as_bytes());
         let checked = library::with_checks(own.as_bytes()).expect("it can be checked");
         assert!(split_shebang(&checked).and_then(|(_, code)| parse::facts_of(code)).is_some());
-        assert_eq!(library::original(&checked), own.as_bytes());
+        assert_eq!(original(&checked), own.as_bytes());
         assert_eq!(library::with_checks(&checked), Some(checked));
     }
     for code in ["local r = redis", "loadstring('')", "if"] {

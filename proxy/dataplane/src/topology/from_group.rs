@@ -11,6 +11,7 @@ use crate::slots::SLOT_COUNT;
 use crate::users::CentralUsers;
 use codis_conventions::identity::GROUP_ID_MAX;
 use codis_proto::meta::v1 as pb;
+use codis_state::compatibility::Compatibility;
 use codis_state::placement::Placement;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -80,6 +81,7 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
     let named: Vec<&pb::TopologyGroup> =
         named.iter().filter_map(|id| known.get(id).copied()).collect();
     let slots = topology.slots.iter().enumerate();
+    let rules = topology.rules.unwrap_or_default();
     Ok(Topology {
         epoch: topology.epoch,
         slots: slots.map(|(id, slot)| read_slot(id, slot, &named)).collect::<Result<_, _>>()?,
@@ -87,13 +89,14 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
         placement: Arc::new(Placement::of(&topology.placement).map_err(NotATopology::Placement)?),
         is_v1: topology.moves.is_some(),
         users: CentralUsers::of(topology),
-        rules: topology.rules.map_or_else(Rules::default, |rules| Rules {
+        rules: Rules {
             script_keys: rules.script_keys(),
             checks_functions: rules.checks_functions,
             access: rules.access(),
             manual_failover: rules.manual_failover,
             maint_notifications: rules.maint_notifications,
-        }),
+            compatibility: Compatibility::of_topology(topology),
+        },
     })
 }
 
@@ -140,7 +143,7 @@ fn read_group(topology: &pb::Topology, group: &pb::TopologyGroup, datacenter: &s
             replicas: u8::try_from(group.write_acks).unwrap_or(u8::MAX),
             timeout_us: group.write_acks_timeout_us,
         },
-        own_replicas: group.own_replicas.as_ref().map(|own| own.names.as_slice().into()),
+        own_replicas: group.own_replicas.clone().map(Arc::new),
         tenure: Tenure {
             process: Process::of(&group.run_id),
             failover_epoch: topology.rules.is_some().then_some(group.failover_epoch),

@@ -7,6 +7,7 @@ use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::link::v1 as wire;
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use tracing::{error, info};
 use wire::order::What;
 use wire::proxy_message::Body;
@@ -35,6 +36,12 @@ async fn carry_out(state: &State, what: Option<What>) -> Result<wire::Done, Stri
             let acl_log =
                 state.shards.acl_log(read).await.map_err(|missing| missing.to_string())?;
             return Ok(wire::Done { acl_log, ..Default::default() });
+        }
+        Some(What::AddChecks(code)) => {
+            // A large library must not delay a topology.
+            let rewrite = move || codis_dataplane::library_with_checks(&code);
+            let library = spawn_blocking(rewrite).await.map_err(|error| error.to_string())?;
+            return Ok(wire::Done { library, ..Default::default() });
         }
         Some(What::Reload(_)) => {
             info!("reloading the settings for an operator");

@@ -295,7 +295,7 @@ impl<'a> Session<'a> {
             }
             MemberBody::Order(order) => {
                 // The task that carries out orders ends only with the proxy.
-                let _ = self.shared.orders.send(*order);
+                let _ = self.shared.orders.send(order.clone());
                 Ok(())
             }
             MemberBody::Scripts(message) => {

@@ -300,24 +300,26 @@ fn retention_keeps_the_backup_that_has_the_oldest_time_to_keep() {
 }
 
 #[test]
-fn a_schedule_that_would_delete_backups_earlier_needs_clear_units_and_consent() {
+fn a_schedule_that_would_delete_backups_earlier_needs_clear_units_and_warns() {
     let (bed, store) = (Bed::start(1), Folder::new());
     let line = format!("backup schedule --to {} --every 1d --keep", store.url());
     let stored = || json(&bed.admin, "backup status")["stored"].take();
     let keep_days = || stored()["schedule"]["keep_s"].as_f64().expect("a number") / 86_400.0;
     bed.admin.run(&format!("{line} 30d"));
     eventually("there is one", || !stored()["last_scheduled"].is_null());
-    let refused =
-        [("3M", "or 3 months"), ("3m", "or 3 months"), ("1y6m", "or 1y6mo"), ("1w", "only 7d")];
+    let refused = [("3M", "or 3 months"), ("3m", "or 3 months"), ("1y6m", "or 1y6mo")];
     for (keep, words) in refused {
         let ran = bed.admin.try_run(&format!("{line} {keep}"));
         assert!(ran.code != Some(0) && ran.err.contains(words), "{keep}: {}", ran.err);
         assert_eq!(keep_days(), 30.0);
     }
-    for (keep, days) in [("30d", 30.0), ("3mo", 90.0), ("1w --confirm", 7.0)] {
+    for (keep, days) in [("30d", 30.0), ("3mo", 90.0), ("2w --confirm", 14.0)] {
         bed.admin.run(&format!("{line} {keep}"));
         assert_eq!(keep_days(), days);
     }
+    let ran = bed.admin.try_run(&format!("{line} 1w"));
+    assert!(ran.code == Some(0) && ran.err.contains("only 7d"), "it deletes nothing: {}", ran.err);
+    assert_eq!(keep_days(), 7.0);
 }
 
 #[test]

@@ -42,11 +42,13 @@ fn a_loss_outlasts_restarts_of_the_server_and_the_leader_until_it_is_acknowledge
 }
 
 #[test]
-fn the_loss_of_a_cache_is_a_note_with_its_size() {
+fn the_total_loss_of_a_cache_fails_the_check_and_is_listed_with_its_size() {
     let (cluster, mut server) = filled("");
     server.restart();
-    assert_eq!(problem(&cluster.admin, "RestartLostAll")["severity"], "SEVERITY_NOTE");
-    await_health(&cluster.admin);
+    assert_eq!(problem(&cluster.admin, "RestartLostAll")["severity"], "SEVERITY_RISK");
+    assert_eq!(cluster.admin.try_run("status --check").code, Some(1));
     let listed = cluster.admin.run("loss list");
     assert!(listed.contains(&format!("{} -> 0", stock())) && listed.contains("a day"), "{listed}");
+    cluster.admin.run("loss acknowledge --gid 1");
+    await_health(&cluster.admin);
 }

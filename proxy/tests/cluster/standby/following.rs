@@ -24,7 +24,9 @@ fn a_standby_serves_the_primarys_data_scripts_and_users_and_refuses_writes() {
     let said = east.admin.refused(&follow);
     assert!(said.contains(&format!("--wipe {master},{replica}")), "{said}");
     assert_eq!(status(west)["peer"], serde_json::Value::Null);
+    west.admin.run("config set compatibility=0.5 --confirm");
     east.admin.run(&format!("{follow} --wipe {master},{replica}"));
+    assert!(east.admin.run("status").contains("compatibility 0.5"));
     catch_up(east);
 
     writer.run("SET soon gone PX 1");

@@ -39,8 +39,7 @@ pub(super) async fn refuse_older_proxies(
         return Ok(());
     }
     let upgrade = Arc::clone(&serving.upgrade);
-    let progress = serving.node.read(move |state| upgrade.progress(state.data())).await?;
-    if progress.cluster_version >= V5 && progress.proxies.is_empty() {
+    if serving.node.read(move |state| upgrade.has_reached(state.data(), V5)).await? {
         return Ok(());
     }
     let why = "a whole database cannot be placed yet: finish the upgrade of all members and proxies \

@@ -7,6 +7,7 @@ use codis_problems::{Code as ProblemCode, Problem, problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
+use codis_state::compatibility::Compatibility;
 use futures_util::future::try_join_all;
 use pb::RefusalCode as Code;
 use tonic::{Request, Status};
@@ -99,6 +100,9 @@ pub(crate) async fn plan_all(serving: &Serving) -> Result<Vec<api::PlannedMove>,
 async fn capacities(serving: &Serving) -> Result<Sizes, Status> {
     let poll = serving.servers.polled();
     let read = serving.node.read_stale(move |state| {
+        if !Compatibility::of(state.data()).plans_by_maxmemory() {
+            return Sizes::new();
+        }
         let groups = state.data().groups.values().filter(|group| !group.servers.is_empty());
         let facts = |address: &str| poll.get(address).map(|polled| &polled.last);
         capacity::of_groups(groups, &facts, &Machines::polled(&poll))

@@ -8,6 +8,7 @@ use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
 use codis_service::exposition::Kind::Counter;
 use codis_service::exposition::Page;
+use codis_state::compatibility::Compatibility;
 use codis_state::placement::{self, pattern_of_kind};
 use codis_state::settings::{self, Setting};
 
@@ -52,11 +53,10 @@ pub(super) fn problems(data: &pb::State, mut kinds: Vec<CrossSlot>, unix_ms: u64
         return Vec::new();
     }
     kinds.retain(|kind| is_recent(kind, unix_ms));
-    let mode = settings::text(data, Setting::ScriptKeys);
     let mut found: Vec<Problem> = Vec::new();
     for (kind, advice) in with_cures(data, kinds) {
         for problem in
-            [refusal(&kind, &advice, unix_ms), doubt(&kind, &advice, mode)].into_iter().flatten()
+            [refusal(&kind, &advice, unix_ms), doubt(&kind, &advice, data)].into_iter().flatten()
         {
             let alike = found.iter().filter(|known| known.code == problem.code).count();
             if alike < SHOWN_MAX && !found.contains(&problem) {
@@ -78,17 +78,32 @@ fn refusal(kind: &CrossSlot, advice: &str, unix_ms: u64) -> Option<Problem> {
     (count > 0).then_some(problem)
 }
 
-/// The problem of a script that has run although it may be wrong. `mode` is `script_keys`.
-fn doubt(kind: &CrossSlot, advice: &str, mode: &str) -> Option<Problem> {
+/// The problem of a script that has run although it may be wrong.
+fn doubt(kind: &CrossSlot, advice: &str, data: &pb::State) -> Option<Problem> {
+    let mode = settings::text(data, Setting::ScriptKeys);
+    let is_lenient = !Compatibility::of(data).refuses_lists_and_functions();
+    let is_function = kind.command.starts_with("fcall");
+    // Commands that find keys by labels have their own name as the key.
+    let is_list = kind
+        .keys
+        .last()
+        .is_none_or(|key| key.starts_with(b"ts.") || key.iter().any(|byte| b"*?[".contains(byte)));
     if kind.strayed == 0 || mode == "off" {
         return None;
     }
     let (client, database, script) = (&kind.client, kind.database, &kind.script);
     let key = kind.keys.last().map_or("*".to_owned(), |key| key.escape_ascii().to_string());
     let reason = match kind.doubt() {
-        ScriptDoubt::None if mode == "refuse" => return None,
+        // It ran before the setting was changed.
+        ScriptDoubt::None if mode == "refuse" && !(is_lenient && (is_function || is_list)) => {
+            return None;
+        }
         ScriptDoubt::None => {
-            return Some(problem!(ScriptUsesKeyElsewhere { client, key, database, advice }));
+            let mut problem = problem!(ScriptUsesKeyElsewhere { client, key, database, advice });
+            if is_lenient && is_function {
+                problem.set_severity(Severity::Note);
+            }
+            return Some(problem);
         }
         ScriptDoubt::ListsUntagged => {
             return Some(problem!(ScriptListsUntagged { client, key, database, advice }));

@@ -3,6 +3,7 @@
 use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::compatibility::Compatibility;
 use codis_state::settings::{SPECS, Setting, Spec, number, text, write_acks};
 use pb::command::Change;
 use tonic::{Request, Status};
@@ -24,7 +25,7 @@ pub(super) async fn set(
     change::with(serving, &metadata, call, change).await
 }
 
-/// Reports the protections that these settings would turn off.
+/// Reports the protections that these settings would turn off, and the behaviour that would change.
 pub(super) async fn check(
     serving: &Serving,
     request: Request<api::SetSettingsRequest>,
@@ -32,14 +33,14 @@ pub(super) async fn check(
     let mut request = request.into_inner();
     crate::config::respell(&mut request.values).map_err(refused::by_rule)?;
     let (_, change) = request.take_apart();
-    let lost = serving.node.read(move |state| {
-        state.after(&change).map(|after| protections_lost(state.data(), &after))
-    });
+    let lost = serving
+        .node
+        .read(move |state| state.after(&change).map(|after| consequences(state.data(), &after)));
     Ok(api::Changed::default().with_notes(lost.await?.map_err(refused::by_rule)?))
 }
 
-/// What the settings of `after` no longer protect against.
-pub(in crate::server) fn protections_lost(before: &pb::State, after: &pb::State) -> Vec<Problem> {
+/// What the settings of `after` no longer protect against, and what `compatibility` changes.
+pub(in crate::server) fn consequences(before: &pb::State, after: &pb::State) -> Vec<Problem> {
     let ends = |setting| number(before, setting) > 0 && number(after, setting) == 0;
     let becomes = |setting, value| text(before, setting) != value && text(after, setting) == value;
     let (checks, quorum) =
@@ -60,6 +61,7 @@ pub(in crate::server) fn protections_lost(before: &pb::State, after: &pb::State)
     ]
     .into_iter()
     .filter_map(|(is_lost, note)| is_lost.then_some(note))
+    .chain(Compatibility::of(before).changes_to(Compatibility::of(after)))
     .collect()
 }
 
@@ -112,7 +114,7 @@ fn setting(data: &pb::State, spec: &Spec) -> api::Setting {
     api::Setting {
         name: spec.name.to_owned(),
         value: text(data, spec.setting).to_owned(),
-        default: spec.default.to_owned(),
+        default: spec.default_in(data).to_owned(),
         values: spec.values.describe(),
         about: spec.about.to_owned(),
         phrase: Some(spec.values.phrase()),

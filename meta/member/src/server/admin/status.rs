@@ -48,7 +48,8 @@ async fn of(
     let upgrade = Arc::clone(&serving.upgrade);
     let backups = Arc::clone(&serving.backups);
     let standby = serving.standby.clone();
-    let cross_slots = serving.links.cross_slots();
+    let (mut cross_slots, libraries) =
+        (serving.links.cross_slots(), Arc::clone(&serving.libraries));
     let (shape, sentinels) = (serving.shape.lock().clone(), serving.servers.sentinels());
     let (troubles, unstored) = (serving.servers.problems(), serving.servers.unstored_losses());
     let polled = serving.servers.polled();
@@ -89,6 +90,7 @@ async fn of(
             // What the list of members needs in addition.
             let rest =
                 pb::State { members_seen: data.members_seen.clone(), ..pb::State::default() };
+            cross_slots.retain(|kind| !libraries.cures(data, kind));
             let strays = super::refusals::problems(data, cross_slots, unix_ms());
             let mut found =
                 [problems::of_state(state), of_losses, strays, of_users, shape.problems].concat();

@@ -28,7 +28,7 @@ use codis_proto::link::v1::{
     member_message, order, proxy_message,
 };
 use codis_proto::meta::v1 as pb;
-use codis_state::version::{V1, V5};
+use codis_state::version::{V1, V5, V6};
 use futures_util::future::join_all;
 use pb::command::Change;
 use pb::outcome::Result as Answer;
@@ -63,8 +63,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const GONE_PERIOD: Duration = Duration::from_millis(500);
 const GONE_AFTER: Duration = Duration::from_secs(5);
 
-/// How long a proxy may take to send its ACL LOG.
-const ACL_LOG_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a proxy may take to send its ACL LOG, or a library with checks.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The most messages that are queued for a proxy's connection.
 const OUT_MESSAGES_MAX: usize = 4;
@@ -180,10 +180,19 @@ impl Links {
     pub(super) async fn acl_log(&self, read: ReadAclLog) -> Result<Vec<AclLogEntry>, Status> {
         let (_one, protocols) = (self.acl_log.lock().await, self.protocols());
         let tokens = protocols.iter().filter(|(_, protocol)| **protocol >= V5).map(|it| it.0);
-        let ask = |token| self.outcome(token, order::What::ReadAclLog(read), ACL_LOG_TIMEOUT);
+        let ask = |token| self.outcome(token, order::What::ReadAclLog(read), ANSWER_TIMEOUT);
         let all: Result<Vec<Done>, Status> =
             join_all(tokens.map(String::as_str).map(ask)).await.into_iter().collect();
         Ok(all?.into_iter().flat_map(|done| done.acl_log).collect())
+    }
+
+    /// A function library with checks, which only proxies can write. `None` if it cannot have any.
+    pub(super) async fn add_checks(&self, code: Vec<u8>) -> Result<Option<Vec<u8>>, Status> {
+        let mut able = self.protocols();
+        able.retain(|_, protocol| *protocol >= V6);
+        let token = fastrand::choice(able.keys())
+            .ok_or_else(|| Status::unavailable("no proxy of this release is connected"))?;
+        Ok(self.outcome(token, order::What::AddChecks(code), ANSWER_TIMEOUT).await?.library)
     }
 
     async fn outcome(

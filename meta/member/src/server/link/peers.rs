@@ -7,11 +7,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use codis_proto::link::v1::{Peer, Peers};
 use codis_proto::meta::v1::{self as pb, Presence};
 use codis_raft::node::unix_ms;
+use codis_state::compatibility::Compatibility;
+use codis_state::version::V6;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -57,6 +60,10 @@ pub(super) struct Roster {
     addresses: Mutex<BTreeMap<String, String>>,
     /// The admin port of each registered process.
     admin_addrs: Mutex<BTreeMap<u64, String>>,
+    /// See `Peers.first_node_answers`.
+    first_node_answers: AtomicBool,
+    /// A proxy runs that does not know that field. It does the same for `needs_long_cursors`.
+    has_older_proxy: AtomicBool,
 }
 
 struct Entry {
@@ -138,7 +145,9 @@ impl Roster {
         entries.retain(|_, entry| entry.streams > 0 || entry.until > now);
         let valid = || entries.values().filter(|entry| entry.until > now);
         let reports = valid().filter_map(|entry| entry.report.as_ref());
-        let needs_long_cursors = reports.clone().any(|report| !report.knows_short_cursors);
+        let first_node_answers = self.first_node_answers.load(Relaxed);
+        let needs_long_cursors = reports.clone().any(|report| !report.knows_short_cursors)
+            || first_node_answers && self.has_older_proxy.load(Relaxed);
         // Those without a place come last.
         let mut serving: Vec<(u32, &Peer)> = reports
             .filter_map(|report| Some((report.place.wrapping_sub(1), report.peer.as_ref()?)))
@@ -172,6 +181,7 @@ impl Roster {
                 number: list.as_ref().map_or(0, |list| list.number),
                 peers,
                 needs_long_cursors,
+                first_node_answers,
                 knows_short_cursors: true,
                 replica_processes: self.replicas.lock().clone(),
                 server_addresses: self.addresses.lock().clone(),
@@ -241,12 +251,17 @@ impl Links {
         .await;
         let mut updated = Instant::now();
         loop {
-            let read =
-                |it: &codis_state::State| (replica_processes(it.data()), admin_addrs(it.data()));
-            if let Ok((replicas, admin_addrs)) = self.node.read_stale(read).await {
+            let read = |state: &codis_state::State| {
+                let data = state.data();
+                (replica_processes(data), admin_addrs(data), Compatibility::of(data))
+            };
+            if let Ok((replicas, admin_addrs, compatibility)) = self.node.read_stale(read).await {
+                self.roster.first_node_answers.store(compatibility.first_node_answers(), Relaxed);
                 *self.roster.replicas.lock() = replicas;
                 *self.roster.admin_addrs.lock() = admin_addrs;
             }
+            let has_older_proxy = self.protocols().values().any(|protocol| *protocol < V6);
+            self.roster.has_older_proxy.store(has_older_proxy, Relaxed);
             *self.roster.addresses.lock() = self.servers.names().to_fallbacks();
             while updated.elapsed() >= STALL_MIN {
                 updated = Instant::now() + RECONNECT_MAX;

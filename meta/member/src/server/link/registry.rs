@@ -174,7 +174,9 @@ impl Registry {
     /// Passes on the outcome of an order. The caller may have stopped waiting.
     pub(super) fn done(&self, done: Done) {
         let waiting = self.inner.lock().orders.remove(&done.number);
-        let _ = waiting.map(|waiting| waiting.send(done));
+        if let Some(waiting) = waiting {
+            let _ = waiting.send(done);
+        }
     }
 
     /// Stores a proxy's counters.

@@ -45,6 +45,7 @@ use crate::engine::{Effect, Settings};
 use crate::ids::{Arena, BackendId, OfBackend, OfSession, SessionId};
 use crate::stats::{CommandStats, ShardMetrics, UserMetrics};
 use crate::users::{CentralUsers, Users};
+use codis_state::compatibility::Compatibility;
 use connections::pool::Pool;
 use routing::split::Plan;
 use slab::Slab;
@@ -203,6 +204,11 @@ impl Core {
             #[cfg(feature = "fault-injection")]
             injected: fault_injection::InjectedFault::from_environment(),
         }
+    }
+
+    /// The release whose defaults and meanings apply to the product.
+    pub(crate) fn compatibility(&self) -> Compatibility {
+        self.routes.topology.rules.compatibility
     }
 
     /// The slots of Redis Cluster whose keys a session sees in lists and notifications.

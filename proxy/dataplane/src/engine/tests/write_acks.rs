@@ -303,7 +303,9 @@ fn with_own_replica() -> (Rig, BackendId) {
     let mut rig = rig();
     let mut topology = (*one_group(3, "a:1", &[])).clone();
     topology.groups[0].write_acks = WriteAcks { replicas: 1, timeout_us: 1_000_000 };
-    topology.groups[0].own_replicas = Some(["b:1".to_owned()].into());
+    let own =
+        codis_proto::meta::v1::OwnReplicas { names: vec!["b:1".into()], ..Default::default() };
+    topology.groups[0].own_replicas = Some(own.into());
     rig.epoch = 3;
     rig.engine.on_topology(&Arc::new(topology));
     rig.turn();

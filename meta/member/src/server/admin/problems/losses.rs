@@ -2,6 +2,7 @@
 
 use codis_problems::{Problem, Severity, problem};
 use codis_proto::meta::v1 as pb;
+use codis_state::compatibility::Compatibility;
 use codis_state::losses::is_certain;
 use pb::data_loss::{Cause, Extent};
 
@@ -15,7 +16,7 @@ pub(in crate::server) fn losses(all: &[pb::DataLoss], data: &pb::State) -> Vec<P
     let one = |loss: &pb::DataLoss| {
         let servers = data.groups.get(&loss.group).into_iter().flat_map(|group| &group.servers);
         let mut deposed = servers.filter_map(|server| server.deposed.as_ref());
-        of(loss, deposed.any(|deposed| deposed.unix_ms == loss.unix_ms))
+        of(loss, data, deposed.any(|deposed| deposed.unix_ms == loss.unix_ms))
     };
     let mut problems: Vec<Problem> = all.iter().rev().map(one).collect();
     problems.sort_by_key(Problem::severity);
@@ -27,8 +28,22 @@ pub(in crate::server) fn losses(all: &[pb::DataLoss], data: &pb::State) -> Vec<P
     problems
 }
 
-/// A certain loss is a risk. One that expires is so only while the old master may have the writes.
-pub(super) fn of(loss: &pb::DataLoss, has_old_master: bool) -> Problem {
+/// Whether a loss fails `status --check`. A certain one does until it is acknowledged. Where nobody
+/// is expected to do that, it does while the old master may have the writes, and a total one for an
+/// hour at least.
+fn is_risk(loss: &pb::DataLoss, data: &pb::State, has_old_master: bool) -> bool {
+    if !loss.expires && Compatibility::of(data).warns_of_losses_until_acknowledged() {
+        return is_certain(loss) || has_old_master && loss.extent() == Extent::Seconds;
+    }
+    match loss.extent() {
+        // A loss without an id is not stored, and the leader forgets it after an hour.
+        Extent::All => has_old_master || loss.id == 0 || data.hours <= loss.hour + 1,
+        Extent::Seconds | Extent::LastSecond | Extent::SkippedCommands => has_old_master,
+        Extent::Unknown | Extent::WritesOfProxy => false,
+    }
+}
+
+pub(super) fn of(loss: &pb::DataLoss, data: &pb::State, has_old_master: bool) -> Problem {
     let (server, group, time) = (&loss.server, loss.group, time_text(loss.unix_ms));
     let (seconds, keys) = (loss.lag_ms.div_ceil(1000), loss.keys.filter(|keys| keys.before > 0));
     let mut problem = match (loss.cause(), loss.extent()) {
@@ -49,10 +64,7 @@ pub(super) fn of(loss: &pb::DataLoss, has_old_master: bool) -> Problem {
         (_, Extent::WritesOfProxy) => problem!(FailoverLeftProxy { server, group, time }),
         (_, _) => problem!(FailoverLossUnknown { server, group, time }),
     };
-    let is_risk = match loss.expires {
-        true => has_old_master && !matches!(loss.extent(), Extent::Unknown | Extent::WritesOfProxy),
-        false => is_certain(loss) || has_old_master && loss.extent() == Extent::Seconds,
-    };
+    let is_risk = is_risk(loss, data, has_old_master);
     problem.set_severity(if is_risk { Severity::Risk } else { Severity::Note });
     let counted = keys.filter(|keys| keys.after < keys.before && is_certain(loss));
     let details = [

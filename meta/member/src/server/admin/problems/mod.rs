@@ -17,6 +17,7 @@ use codis_problems::{Code, Effect, Problem, Severity, problem, role};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{is_serving, remarks};
+use codis_state::compatibility::Compatibility;
 use codis_state::{State, UndoneMove, actions, identity, ranges, version};
 use pb::Presence;
 
@@ -68,6 +69,15 @@ const OF_RESTARTS: [Code; 5] = [
     Code::FileOutdated,
     Code::ProtectionSaved,
     Code::ReplicaUnprotected,
+];
+
+/// The problems that release 0.5 has added for a product that works, besides the risks of a setup.
+const NEW_RISKS: [Code; 5] = [
+    Code::RequestsRefused,
+    Code::ScriptUnchecked,
+    Code::NamesUnresolved,
+    Code::NamesUnresolvedAtProxies,
+    Code::ProtectionSaved,
 ];
 
 /// All problems of a status, the most severe first. `found` are those that are known already, and
@@ -127,9 +137,20 @@ pub(super) fn of(
     proxies(status, &mut found);
     found.extend(status.proxies.iter().flat_map(|all| &all.proxies).filter_map(unloaded_file));
     found.extend(status.upgrade.as_ref().and_then(upgrade));
+    if !Compatibility::of_status(status).warns_of_risks() {
+        let new = found.iter_mut().filter(|problem| is_new_risk(status, problem));
+        new.for_each(|problem| problem.set_severity(Severity::Note));
+    }
     // The sort is stable: within one severity, the order above remains.
     found.sort_by_key(Problem::severity);
     found
+}
+
+fn is_new_risk(status: &api::Status, problem: &Problem) -> bool {
+    let is_of_setup = status.risks.as_ref().is_some_and(|risks| risks.open.contains(problem));
+    // After a restore, nobody knows whether the product works.
+    is_of_setup && !Code::MastersUnconfirmed.is_of(problem)
+        || NEW_RISKS.iter().any(|code| code.is_of(problem))
 }
 
 /// The masters that refuse new connections of proxies which still reach others.

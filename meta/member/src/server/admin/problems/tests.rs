@@ -314,9 +314,18 @@ fn a_certain_loss_is_a_risk_and_that_of_a_cache_only_until_the_old_master_follow
         (Extent::Unknown, 0, 10, [Risk, Note, Note], "it is unknown"),
     ] {
         let keys = Some(pb::KeyCounts { before: 100, after: keys_after });
-        let loss = pb::DataLoss { extent: extent.into(), lag_ms, keys, ..Default::default() };
+        let loss =
+            pb::DataLoss { id: 1, extent: extent.into(), lag_ms, keys, ..Default::default() };
         let cache = pb::DataLoss { expires: true, ..loss.clone() };
-        let all = [losses::of(&loss, false), losses::of(&cache, true), losses::of(&cache, false)];
+        let after = |hours, version, (loss, has_old_master)| {
+            losses::of(loss, &pb::State { hours, version, ..Default::default() }, has_old_master)
+        };
+        let all = [(&loss, false), (&cache, true), (&cache, false)].map(|case| after(2, 5, case));
+        let of_0_4 = [true, false].map(|old| after(2, 4, (&loss, old)).severity());
+        assert_eq!(of_0_4, severities[1..], "a script for 0.4 acknowledges nothing");
+        for recent in [after(1, 4, (&loss, false)), after(1, 5, (&cache, false))] {
+            assert_eq!(recent.severity() == Risk, extent == Extent::All, "{words}");
+        }
         assert!(all[0].text.contains(words), "{all:?}");
         assert_eq!(all.map(|problem| problem.severity()), severities, "{words}");
     }

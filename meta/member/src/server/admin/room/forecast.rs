@@ -139,7 +139,12 @@ impl Moves {
             });
             let unknown =
                 |reason: String| Capacity::Warning(problem!(RoomUnknown { group, server, reason }));
-            (!is_irrelevant).then(|| judged.unwrap_or_else(unknown))
+            (!is_irrelevant).then(|| match judged.unwrap_or_else(unknown) {
+                Capacity::NoRoom(problem) if at > 0 && !self.must_fit_replicas => {
+                    Capacity::Warning(problem)
+                }
+                verdict => verdict,
+            })
         });
         verdicts.min_by_key(|verdict| match verdict {
             Capacity::NoRoom(_) => 0,

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::moves::Memory;
 use codis_reconcile::{Machines, SlotWeight};
+use codis_state::compatibility::Compatibility;
 use codis_state::spares::members;
 use futures_util::{StreamExt as _, stream};
 
@@ -50,6 +51,8 @@ pub(in crate::server) struct Moves {
     empty: BTreeSet<u32>,
     /// The placement rules that give keys their slots, if they are new.
     rules: Option<Vec<pb::PlacementRule>>,
+    /// A replica that is too small refuses the change, instead of causing a warning.
+    must_fit_replicas: bool,
 }
 
 /// What the servers have answered, or why they have not.
@@ -107,7 +110,8 @@ impl Moves {
                 (present.is_empty() && master.map(|it| &it.address) != keeper).then_some(*id),
             );
         }
-        Self { targets, masters, holders, empty, rules: None }
+        let must_fit_replicas = Compatibility::of(before).plans_by_maxmemory();
+        Self { targets, masters, holders, empty, rules: None, must_fit_replicas }
     }
 
     /// The keys that go to other groups if these rules take effect, with the slots on the groups

@@ -187,8 +187,7 @@ pub(super) async fn check(serving: &Serving, change: &pb::UsersChange) -> Result
 
 async fn refuse_older_programs(serving: &Serving) -> Result<(), Status> {
     let upgrade = Arc::clone(&serving.upgrade);
-    let progress = serving.node.read(move |state| upgrade.progress(state.data())).await?;
-    if progress.cluster_version >= V5 && progress.proxies.is_empty() {
+    if serving.node.read(move |state| upgrade.has_reached(state.data(), V5)).await? {
         return Ok(());
     }
     let why = "users cannot be stored yet, because an older release would ignore them: finish the \

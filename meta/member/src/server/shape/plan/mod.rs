@@ -11,6 +11,7 @@ use codis_problems::{Notes as _, Phrase, Problem, english, phrase, problem};
 use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Machines, Observation, Polled, can_restore};
+use codis_state::compatibility::Compatibility;
 use codis_state::settings::write_acks;
 use codis_state::spares::members;
 use codis_state::{goal, ranges};
@@ -288,7 +289,7 @@ impl<'a> Planner<'a> {
         let is_kept =
             |it: &&pb::Group| !it.servers.is_empty() && !self.goal.drained.contains(&it.id);
         let seen = |address: &str| last_seen(self.facts, self.looks, address);
-        if self.wanted.has_v5_fields {
+        if self.wanted.has_v5_fields && Compatibility::of(data).plans_by_maxmemory() {
             let kept = after.groups.values().filter(is_kept);
             self.goal.capacities = capacity::of_groups(kept, &seen, self.machines);
         }

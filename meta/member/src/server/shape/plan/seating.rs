@@ -7,6 +7,7 @@ use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::plan_shape_request::Mode;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::can_follow;
+use codis_state::compatibility::Compatibility;
 use codis_state::goal;
 use codis_state::spares::members;
 use codis_state::version::V5;
@@ -171,6 +172,7 @@ impl<'a> Planner<'a> {
         let (usual, wanted) = (usual_size(self.data), self.wanted);
         let mut groups = self.seats(usual)?;
         let may_transfer = self.data.version >= V5;
+        let rearranges = Compatibility::of(self.data).rearranges_groups();
         for (address, (id, _)) in &self.grouped {
             let pin = self.pin(address);
             if ![0, *id].contains(&pin) {
@@ -237,7 +239,7 @@ impl<'a> Planner<'a> {
         pool.truncate(free.max(choice));
         let (ids, mut seats): (Vec<u32>, Vec<Seats<'a>>) = groups.into_iter().unzip();
         let has_drained = pool.iter().any(|it| it.group != 0 && !ids.contains(&it.group));
-        layout::fill(&mut seats, &mut pool, may_transfer && !has_drained);
+        layout::fill(&mut seats, &mut pool, rearranges && !has_drained);
         if seats.iter().any(Seats::is_blocked) {
             let why = "groups would wait for each other's servers: run `codis-admin scale --cancel` first";
             return Err(why.to_owned());
@@ -251,6 +253,7 @@ impl<'a> Planner<'a> {
             let group = self.data.groups.get(&ids[at]);
             let is_quiet = group.is_some_and(|it| it.promotion_failure.is_empty());
             wanted.has_v5_fields
+                && rearranges
                 && changes
                 && is_quiet
                 && wanted.mode != Mode::Shrink

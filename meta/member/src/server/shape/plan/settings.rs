@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use codis_problems::{Notes as _, phrase};
 use codis_proto::admin::v1::{self as api, plan_shape_request::Mode};
 use codis_proto::meta::v1 as pb;
+use codis_state::compatibility::Compatibility;
 use codis_state::{goal, placement, settings};
 
 use super::Planner;
-use crate::server::admin::settings::protections_lost;
+use crate::server::admin::settings::consequences;
 
 type Values = BTreeMap<String, String>;
 
@@ -46,7 +47,10 @@ impl Planner<'_> {
         for spec in values.keys().filter_map(|name| settings::find(name)) {
             let (old, new) =
                 (settings::text(data, spec.setting), settings::text(after, spec.setting));
-            if old != new {
+            // Another release may have another default, which must not replace a declared value.
+            let is_pinned = Compatibility::of(data) != Compatibility::of(after)
+                && data.settings.get(spec.name) != after.settings.get(spec.name);
+            if old != new || is_pinned {
                 self.goal.settings.insert(spec.name.to_owned(), new.to_owned());
                 self.step(phrase!(StepSetting { name: spec.name, old, new }));
                 if declared.settings.contains_key(spec.name) {
@@ -54,7 +58,7 @@ impl Planner<'_> {
                 }
             }
         }
-        protections_lost(data, after).into_iter().for_each(|note| self.plan.note(note));
+        consequences(data, after).into_iter().for_each(|note| self.plan.note(note));
         for (name, value) in server_settings {
             if data.server_settings.get(&name) != Some(&value) {
                 self.step(phrase!(StepServerSetting { name, value }));

@@ -6,6 +6,7 @@ use crate::engine::core::{Backend, Core, Lane, Role, State};
 use crate::ids::BackendId;
 use crate::topology::{Address, WriteAcks};
 use ahash::AHashMap;
+use codis_proto::meta::v1::OwnReplicas;
 use std::sync::Arc;
 
 /// How many connections may wait for a server's replicas at the same time.
@@ -23,7 +24,7 @@ pub(crate) struct Server {
     pub(crate) has_replicas: bool,
     /// For a master, the conditions under which a write is acknowledged.
     pub(crate) write_acks: WriteAcks,
-    pub(crate) own_replicas: Option<Arc<[String]>>,
+    pub(crate) own_replicas: Option<Arc<OwnReplicas>>,
     pub(crate) health: Health,
     /// By [`Lane::table`], then by database and position: `database * parallel + slot % parallel`.
     backends: Vec<Vec<Option<BackendId>>>,

@@ -3,8 +3,9 @@
 use super::{FanOuts, Work, check};
 use crate::command::{CommandId, ids};
 use crate::engine::core::{Call, Core, Flow};
-use crate::lua::library::{TWIN, original};
+use crate::lua::library::TWIN;
 use crate::resp::{encode, read, write};
+use codis_conventions::library::original;
 use codis_replication::payload;
 
 impl FanOuts {

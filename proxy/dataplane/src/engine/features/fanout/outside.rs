@@ -7,13 +7,14 @@
 use crate::engine::core::Server;
 use crate::resp::read;
 use codis_conventions::info::Replication;
+use codis_proto::meta::v1::OwnReplicas;
 use codis_state::own_replicas;
 use std::sync::Arc;
 
 /// The check of one reply to WAIT.
 #[derive(Debug)]
 pub(super) struct Check {
-    own: Arc<[String]>,
+    own: Arc<OwnReplicas>,
     /// It uses INFO, which takes the server longer than ROLE.
     pub(super) by_info: bool,
     /// The reply to WAIT, once it has arrived.

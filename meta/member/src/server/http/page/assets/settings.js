@@ -18,7 +18,16 @@ async function loadSettings(redraw) {
   redraw();
 }
 
-/** Saves the changes. If they turn a protection off, it asks first. */
+const isOfBehaviour = (problem) => problem.code === 'BehaviourChanges';
+
+/** The text of a consequence. The arguments of a changed behaviour are texts themselves. */
+function consequence(problem) {
+  if (!isOfBehaviour(problem)) return said(problem);
+  const translated = Object.entries(problem.arguments).map(([name, text]) => [name, t(text)]);
+  return said({ ...problem, arguments: Object.fromEntries(translated) });
+}
+
+/** Saves the changes. If they turn a protection off or change behaviour, it asks first. */
 async function save(redraw) {
   const values = { ...typed };
   const run = async () => {
@@ -34,8 +43,10 @@ async function save(redraw) {
     });
     if (!problems.length) return await run();
     ask({
-      title: t('This turns a protection off'), action: t('Save anyway'), danger: true, run,
-      text: problems.map((lost) => h('p', { class: 'warn' }, said(lost))),
+      title: problems.some(isOfBehaviour)
+        ? t('This changes how the product behaves') : t('This turns a protection off'),
+      action: t('Save anyway'), danger: true, run,
+      text: problems.map((lost) => h('p', { class: 'warn' }, consequence(lost))),
     });
   } catch (error) {
     tell(reason(error), 'bad');

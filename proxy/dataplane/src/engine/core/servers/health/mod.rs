@@ -175,7 +175,7 @@ impl Core {
                     report.replicas.retain(|it| it.is_online);
                     report.replicas.sort_by_key(|it| it.offset);
                     let names: Vec<String> = report.replicas.iter().map(|it| it.name()).collect();
-                    let mut is_own = own_replicas::among(own, &names).into_iter();
+                    let mut is_own = own_replicas::counted(own, &names).into_iter();
                     report.replicas.retain(|_| is_own.next() == Some(true));
                 }
                 self.note_replicas(server, report::Replicas::of(&report));

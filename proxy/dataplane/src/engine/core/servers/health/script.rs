@@ -45,6 +45,7 @@ impl Core {
         };
         let connections: Vec<BackendId> =
             self.routes.servers[usize::from(server)].connections().collect();
+        let step_us = self.silence_step_us();
         for backend in connections {
             // An answer below may have closed its client, and the connections of that.
             let Some(target) = self.backends.get_mut(backend) else { continue };
@@ -55,7 +56,7 @@ impl Core {
             };
             let script = first.filter(may_be_script);
             let (Some(script), State::Ready) = (script.copied(), target.state) else { continue };
-            if target.runs_on || silent_us < self.settings.silence_step_us() {
+            if target.runs_on || silent_us < step_us {
                 continue;
             }
             target.runs_on = true;

@@ -11,14 +11,15 @@
 //! New requests [wait in the proxy](crate::engine::core::servers::overload) meanwhile. Reads of a
 //! silent replica go to another server, if they can.
 //!
-//! A silence is *explained* if a request that [may take long](may_take_long) was sent before it
-//! began. A later request cannot be its cause. The metadata group waits longer for such a master,
-//! and `backend_ping_timeout` does not apply to it. Shards tell each other about that.
+//! A silence is *explained* if a request that [may take long](explains_silence) was sent before
+//! it began. A later request cannot be its cause. The metadata group waits longer for such a
+//! master, and `backend_ping_timeout` does not apply to it. Shards tell each other about that.
 
-use super::work::may_take_long;
+use super::work::explains_silence;
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::{Backend, Core, InFlight, Kind, Role, Server, State};
 use crate::engine::effect::Effect;
+use crate::engine::settings::us;
 use crate::ids::BackendId;
 use crate::stats::MasterSilence;
 use crate::topology::Address;
@@ -35,10 +36,21 @@ impl Backend {
 }
 
 impl Core {
+    /// `backend_ping_timeout` in microseconds; 0 for no timeout.
+    fn ping_timeout_us(&self) -> u64 {
+        self.settings.ping_timeout_us.unwrap_or_else(|| us(self.compatibility().ping_timeout()))
+    }
+
+    /// How often a request without a reply is checked, in microseconds; 0 for never.
+    pub(super) fn silence_step_us(&self) -> u64 {
+        let steps = [self.settings.silent_us, self.ping_timeout_us().div_ceil(2)];
+        steps.into_iter().filter(|step| *step > 0).min().unwrap_or(0)
+    }
+
     /// Acts if the server of a ready connection is silent. Returns when to check again, or `None`
     /// if the connection is lost.
     pub(crate) fn watch_silence(&mut self, backend: BackendId) -> Option<u64> {
-        let (step, now) = (self.settings.silence_step_us(), self.now_us);
+        let (step, now) = (self.silence_step_us(), self.now_us);
         let target = &self.backends[backend];
         let is_spare = target.role == Role::Dedicated && target.lease.lessee.is_none();
         // SCRIPT KILL waits until a server accepts it.
@@ -75,7 +87,7 @@ impl Core {
         if silent < step {
             return Some(now + step - silent);
         }
-        if self.settings.silent_us > 0 {
+        if self.settings.silent_us > 0 && self.compatibility().throttles_overload() {
             self.throttle_silent(server);
         }
         let is_asked = self.ask_beside_script(server as u16, &connections);
@@ -111,7 +123,7 @@ impl Core {
         silent_us: u64,
         is_explained: bool,
     ) -> Option<String> {
-        let (limit_us, silent_ms) = (self.settings.ping_timeout_us, silent_us / 1000);
+        let (limit_us, silent_ms) = (self.ping_timeout_us(), silent_us / 1000);
         if self.is_replaced(backend) {
             return Some(format!("no response for {silent_ms} ms from a replaced server"));
         }
@@ -126,7 +138,7 @@ impl Core {
         if limit_us > 0 && silent_us >= limit_us {
             return Some(format!("no response for {} ms (backend_ping_timeout)", limit_us / 1000));
         }
-        if *replica && limit_us == 0 && silent_us >= 2 * self.settings.silence_step_us() {
+        if *replica && limit_us == 0 && silent_us >= 2 * self.silence_step_us() {
             if self.can_all_go_elsewhere(server) {
                 return Some(format!("no response for {silent_ms} ms"));
             }
@@ -177,13 +189,15 @@ impl Core {
 
     /// The age of a connection's oldest request that may take long, in microseconds.
     fn work_us(&self, target: &Backend) -> Option<u64> {
+        let age_us = |entry: &InFlight| since_us(self.now_us).wrapping_sub(entry.since_us);
         let is_work = |entry: &&InFlight| {
-            let is_long = may_take_long(entry.command) || target.large_us == Some(entry.since_us);
+            let is_long = explains_silence(entry.command, age_us(entry), self.compatibility())
+                || target.large_us == Some(entry.since_us);
             is_long && self.session_of(entry).is_some()
         };
         let is_working = target.awaits_server() && target.role != Role::Waiter;
         let oldest = target.in_flight.iter().find(is_work).filter(|_| is_working)?;
-        Some(since_us(self.now_us).wrapping_sub(oldest.since_us).into())
+        Some(age_us(oldest).into())
     }
 
     /// How silent each master is, for the metadata group. The group considers a master down only if
@@ -209,7 +223,7 @@ impl Core {
 
     /// Tells the other shards from time to time that a server's silence is explained.
     fn report_busy(&mut self, server: usize) {
-        let (target, limit_us) = (&mut self.routes.servers[server], self.settings.ping_timeout_us);
+        let (limit_us, target) = (self.ping_timeout_us(), &mut self.routes.servers[server]);
         if limit_us > 0 && self.now_us >= target.health.told_busy_us + limit_us / 4 {
             target.health.told_busy_us = self.now_us;
             self.effects.push(Effect::Busy { address: Address::clone(target.address()) });
@@ -217,7 +231,7 @@ impl Core {
     }
 
     pub(crate) fn on_busy(&mut self, address: &Address) {
-        let until_us = self.now_us + self.settings.ping_timeout_us;
+        let until_us = self.now_us + self.ping_timeout_us();
         let mut servers = self.routes.servers.iter_mut();
         if let Some(server) = servers.find(|server| server.address() == address) {
             server.health.busy_until_us = until_us;

@@ -7,7 +7,7 @@ use crate::command::{CommandId, ids};
 use crate::engine::core::Core;
 use crate::engine::core::routing::forward::FIRST_ARGUMENT;
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
-use crate::lua::context::{Context, SlotBits};
+use crate::lua::context::{Context, Refuses, SlotBits};
 use crate::lua::library::TWIN;
 use crate::lua::{Analysis, Marked, original_of_chunk};
 use crate::resp::Request;
@@ -189,6 +189,16 @@ impl Core {
         if topology.groups.len() > 1 { topology.rules.script_keys } else { ScriptKeys::Off }
     }
 
+    /// What the checks refuse in a call with this command.
+    pub(super) fn refuses(&self, id: CommandId) -> Refuses {
+        match id {
+            _ if self.script_keys() != ScriptKeys::Refuse => Refuses::Nothing,
+            _ if self.compatibility().refuses_lists_and_functions() => Refuses::All,
+            ids::FCALL | ids::FCALL_RO => Refuses::Nothing,
+            _ => Refuses::Names,
+        }
+    }
+
     /// Whether a script is refused although servers may have it: nobody has its text any more, so
     /// it cannot be checked. The client then loads it again.
     pub(crate) fn is_unknown_script(&self, name: &[u8]) -> bool {
@@ -225,7 +235,7 @@ impl Core {
         call: ScriptCall<'_>,
         write: impl FnOnce(&Context<'_>, &Placement) -> Vec<u8>,
     ) -> Vec<u8> {
-        let refuses = self.script_keys() == ScriptKeys::Refuse;
+        let refuses = self.refuses(call.id);
         let topology = &self.routes.topology;
         let slots = &self.scripts.checks.home(topology, group).slots;
         let (key, neighbours) = neighbours(&topology.placement, call);

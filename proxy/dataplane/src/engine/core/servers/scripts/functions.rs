@@ -1,12 +1,11 @@
 //! Checks the keys of functions; see [`crate::lua::library`].
 //!
 //! FUNCTION LOAD and FUNCTION RESTORE give libraries their checks, and FCALL calls the twin of a
-//! function. A library that has reached the servers in another way has no twins. So a shard reads
-//! the list of functions from each master that it calls them on.
+//! function. A library that has reached the servers in another way has no twins until the leader
+//! adds them. So a shard reads the list of functions from each master that it calls them on.
 
 use super::{ScriptCall, replaced};
 use crate::command::{CommandId, ids};
-use crate::engine::core::servers::apart::APART_BYTES_MIN;
 use crate::engine::core::{Core, Kind, Lane};
 use crate::lua::library::{self, TWIN};
 use crate::resp::{Request, encode, read};
@@ -154,9 +153,7 @@ impl Core {
         if !rules.checks_functions || rules.script_keys == ScriptKeys::Off {
             return None;
         }
-        let checked = |code: &[u8]| {
-            (library::original(code).len() < APART_BYTES_MIN).then(|| library::with_checks(code))?
-        };
+        let checked = library::with_checks;
         let (place, changed) = match id {
             ids::FUNCTION_LOAD => (request.len() - 1, checked(request.arg(request.len() - 1))?),
             ids::FUNCTION_RESTORE => {

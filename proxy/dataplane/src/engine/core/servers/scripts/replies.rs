@@ -7,9 +7,8 @@ use crate::engine::core::connections::backend::Loaded;
 use crate::engine::core::{Backend, Core, InFlight, Kind};
 use crate::ids::BackendId;
 use crate::lua::library::TWIN;
-use crate::lua::stray::{self, Reach, Stray};
+use crate::lua::stray::{self, Stray};
 use crate::resp::{encode, read, write};
-use crate::topology::ScriptKeys;
 use codis_service::hex::hex;
 use memchr::memmem::{find, rfind};
 
@@ -75,8 +74,7 @@ impl Core {
                 return self.restored(backend, entry, result);
             }
             if let Some(stray) = Stray::in_line(line) {
-                let is_refused =
-                    self.script_keys() == ScriptKeys::Refuse && stray.reach != Reach::Tagged;
+                let is_refused = self.refuses(entry.command).applies_to(stray.reach);
                 self.note_stray(entry, &stray, is_refused);
             }
             return Some(match result {

@@ -1,0 +1,214 @@
+//! Adds the checks of `script_keys` to function libraries that lack them: those from before release
+//! 0.5, and those that were loaded without a proxy.
+//!
+//! The leader reads a master's libraries whenever their numbers in INFO change. A proxy writes the
+//! checks, because they follow from its command table. [`swap`] puts them on the server.
+
+mod swap;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use codis_backup::BackupError;
+use codis_backup::capture::{Product, ServerConnection};
+use codis_conventions::library::{CHECKED_BYTES_MAX, original};
+use codis_conventions::reserved::ORDER_KEY;
+use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
+use codis_proto::meta::v1 as pb;
+use codis_raft::node::Node;
+use codis_reconcile::{Operations, Polled};
+use codis_service::backoff::Backoff;
+use codis_state::pairing;
+use codis_state::settings::{self, Setting};
+use codis_state::version::V6;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tonic::Status;
+
+use super::link::Links;
+use swap::Library;
+
+/// How often the masters' last polls are compared, and the longest backoff after a failure.
+const INTERVAL: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// Why a library has not got its checks this time.
+#[derive(Debug, thiserror::Error)]
+enum LibraryError {
+    #[error(transparent)]
+    Server(#[from] BackupError),
+    #[error("{}", .0.message())]
+    Member(#[from] Status),
+    #[error("its master is being replaced")]
+    Promotion,
+    #[error("a client has changed the library meanwhile")]
+    Changed,
+    #[error("a client's change of the library {0} may be undone, so repeat it: {1}")]
+    Undone(String, Box<Self>),
+}
+
+/// A master's run id, and its numbers of libraries and functions.
+type Fingerprint = (String, Option<u64>, Option<u64>);
+
+/// What the leader has found on the master of a group.
+#[derive(Debug, Default)]
+struct Examined {
+    /// The master's fingerprint before that; `None` if the work has to be repeated.
+    fingerprint: Option<Fingerprint>,
+    /// The functions that still have no checks, in lower case; `None` if that is unknown.
+    unchecked: Option<BTreeSet<String>>,
+}
+
+/// See the module's documentation.
+pub(super) struct Libraries {
+    node: Node,
+    links: Arc<Links>,
+    servers: Arc<dyn Operations>,
+    product: Arc<dyn Product>,
+    /// By group.
+    examined: Mutex<BTreeMap<u32, Examined>>,
+}
+
+/// The master of each group whose functions need checks, and may get them now.
+fn masters(data: &pb::State) -> BTreeMap<u32, String> {
+    let owners: BTreeSet<u32> = data.slots.iter().map(|slot| slot.group).collect();
+    let groups = data.groups.values().filter(|group| owners.contains(&group.id));
+    // Before version 6, an operator may go back to a release whose proxies would show the checks.
+    let is_due = data.version >= V6
+        && groups.clone().count() > 1
+        && settings::text(data, Setting::ScriptKeys) != "off"
+        && pairing::access(data) == pb::Access::ReadWrite;
+    let ready = groups.filter(|group| is_due && group.promotion.is_none());
+    ready.filter_map(|group| Some((group.id, group.servers.first()?.address.clone()))).collect()
+}
+
+impl Libraries {
+    /// Starts the job. It runs until `tasks` is dropped.
+    pub(super) fn start(
+        node: &Node,
+        (links, servers): (&Arc<Links>, &Arc<dyn Operations>),
+        product: &Arc<dyn Product>,
+        tasks: &mut JoinSet<()>,
+    ) -> Arc<Self> {
+        let libraries = Arc::new(Self {
+            node: node.clone(),
+            links: Arc::clone(links),
+            servers: Arc::clone(servers),
+            product: Arc::clone(product),
+            examined: Mutex::default(),
+        });
+        tasks.spawn(Arc::clone(&libraries).run());
+        libraries
+    }
+
+    /// Whether a proxy's report is of a function that has got its checks since, or is about to.
+    pub(super) fn cures(&self, data: &pb::State, report: &CrossSlot) -> bool {
+        let name = report.script.to_ascii_lowercase();
+        let has_checks =
+            |group: &Examined| group.unchecked.as_ref().is_some_and(|all| !all.contains(&name));
+        report.doubt() == ScriptDoubt::PlainLibrary
+            && !masters(data).is_empty()
+            && self.examined.lock().values().all(has_checks)
+    }
+
+    async fn run(self: Arc<Self>) {
+        let (mut standing, mut backoff) =
+            (self.node.standing(), Backoff::new(INTERVAL, BACKOFF_MAX));
+        while standing.wait_for(|standing| standing.leads).await.is_ok() {
+            let mut has_failed = false;
+            for (group, fingerprint) in self.due().await {
+                let mut examined = Examined::default();
+                match self.examine(group, &mut examined.unchecked).await {
+                    // The same plain code may be loaded again before a poll has seen the checks.
+                    Ok(true) => {}
+                    Ok(false) => examined.fingerprint = Some(fingerprint),
+                    Err(error) => {
+                        tracing::warn!("cannot add checks to functions of group {group}: {error}");
+                        has_failed = true;
+                    }
+                }
+                self.examined.lock().insert(group, examined);
+            }
+            if !has_failed {
+                backoff.reset();
+            }
+            sleep(if has_failed { backoff.failed() } else { INTERVAL }).await;
+        }
+    }
+
+    /// The groups whose libraries may have changed. Forgets those that have none.
+    async fn due(&self) -> BTreeMap<u32, Fingerprint> {
+        let masters = self.node.read_stale(|state| masters(state.data())).await.unwrap_or_default();
+        let poll = self.servers.polled();
+        let polled = |(group, address): (u32, String)| Some((group, poll.get(&address)?));
+        let mut masters: BTreeMap<_, _> = masters.into_iter().filter_map(polled).collect();
+        masters.retain(|_, master| master.last.info.memory.libraries > Some(0));
+        let fingerprint = |(group, master): (&u32, &&Polled)| {
+            let (run_id, memory) = (master.last.stored_run_id(), &master.last.info.memory);
+            let fingerprint = (run_id.to_owned(), memory.libraries, memory.functions);
+            master.error.is_none().then_some((*group, fingerprint))
+        };
+        let mut due: BTreeMap<_, _> = masters.iter().filter_map(fingerprint).collect();
+        // Without a proxy, nobody calls functions, and nobody can write their checks.
+        let has_proxy = !due.is_empty() && !self.links.protocols().is_empty();
+        let mut examined = self.examined.lock();
+        examined.retain(|group, _| masters.contains_key(group));
+        let known = |group: &u32| examined.get(group)?.fingerprint.as_ref();
+        due.retain(|group, fingerprint| has_proxy && known(group) != Some(fingerprint));
+        due
+    }
+
+    /// Adds checks to the libraries of a group, and returns whether it has changed any. One that
+    /// fails does not keep out the others.
+    async fn examine(
+        &self,
+        group: u32,
+        unchecked: &mut Option<BTreeSet<String>>,
+    ) -> Result<bool, LibraryError> {
+        let view = self.product.view(true).await?;
+        let connect = || ServerConnection::master(&*self.product, &view, group);
+        let mut plain = swap::list(&mut connect().await?, "*").await?;
+        plain.retain(|library| original(&library.code) == library.code);
+        let (mut left, mut result, mut is_changed) = (BTreeSet::new(), Ok(()), false);
+        for library in plain {
+            // A connection is of no use after a failure.
+            let added = self.add_checks(group, connect().await?, &library).await;
+            match added {
+                Ok(true) => is_changed = true,
+                Ok(false) | Err(_) => left.extend(library.functions),
+            }
+            result = result.and(added.map(drop));
+        }
+        *unchecked = Some(left);
+        result.map(|()| is_changed)
+    }
+
+    /// Returns whether the library can have checks.
+    async fn add_checks(
+        &self,
+        group: u32,
+        mut master: ServerConnection,
+        library: &Library,
+    ) -> Result<bool, LibraryError> {
+        if library.code.len() > CHECKED_BYTES_MAX {
+            return Ok(false);
+        }
+        let Some(checked) = self.links.add_checks(library.code.clone()).await? else {
+            return Ok(false);
+        };
+        // The order of a promotion must be the last write on the old master.
+        master.call(&["WATCH", ORDER_KEY]).await?;
+        let masters = self.node.read(|state| masters(state.data())).await.map_err(Status::from)?;
+        if masters.get(&group) != Some(&master.address) {
+            return Err(LibraryError::Promotion);
+        }
+        if !swap::list(&mut master, &library.name).await?.contains(library) {
+            return Err(LibraryError::Changed);
+        }
+        swap::replace(&mut master, library, checked).await?;
+        tracing::info!("added checks to the function library {} of group {group}", library.name);
+        Ok(true)
+    }
+}
