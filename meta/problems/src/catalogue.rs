@@ -965,8 +965,8 @@ table! { (Severity, Effect, Remedy);
         "{client} 在数据库 {database} 中的脚本 {script} 可能使用其他服务器上的键而不被发现：{reason}。\
          解决办法：{advice}";
     ScriptListsUntagged { client, key, database, advice } Note None ListPlacement
-        "a script of {client} lists the keys \"{key}\" of database {database}. It misses those with a hash tag that \
-         are on other servers. If there are such keys: {advice}"
+        "a script of {client} lists the keys \"{key}\" of database {database}. It misses those that their own hash \
+         tags put on other servers. If there are such keys: {advice}"
         "{client} 的脚本列出数据库 {database} 的键 \"{key}\"。它会遗漏位于其他服务器上的带哈希标签的键。\
          如果存在这样的键：{advice}";
 

@@ -12,7 +12,7 @@ use codis_problems::{Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 
-use crate::version::{V4, V5, VERSION};
+use crate::version::{V4, V5, V6, VERSION};
 
 /// The name of the setting.
 pub const SETTING: &str = "compatibility";
@@ -135,6 +135,11 @@ rows! {
         "a zone that differs from a known one only in letter case"
         "it is accepted"
         "it is refused";
+    /// Whether checks that the leader has added to a library can fail a function.
+    added_checks_refuse: bool = false, since V6 true,
+        "a function library whose checks the leader has added"
+        "`script_keys=refuse` only reports its keys of other servers, until it is loaded again"
+        "`script_keys=refuse` refuses its keys of other servers";
 }
 
 /// The chart's hooks read the setting themselves, so this row has no value.
@@ -224,6 +229,7 @@ mod tests {
         assert_eq!(plan(V4, VERSION).len(), ROWS.len());
         assert_eq!(plan(V4, V5)[0].arguments["new"], ROWS[0].new);
         assert_eq!(plan(V5, V4)[0].arguments["new"], ROWS[0].old);
+        assert_eq!(plan(V5, V6).len(), ROWS.len() - plan(V4, V5).len());
         assert_eq!(plan(V4, V4), []);
     }
 

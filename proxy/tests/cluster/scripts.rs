@@ -101,7 +101,7 @@ fn a_script_lists_all_keys_of_its_pattern_or_is_refused() {
         assert_eq!(run("'keys', KEYS[1]", pattern), None, "{pattern}");
         assert_eq!(run("'scan', 0, 'MATCH', KEYS[1]", pattern), None, "{pattern}");
     }
-    for pattern in ["*:{u*}", "*:{u[12]}", "*[{u1}]", "[\\]{u1}]", "*{u1"] {
+    for pattern in ["*:{u*}", "*:{u[12]}", "*[{u1}]", "[\\]{u1}]", "*{u1", "[A-]k{u1}]"] {
         assert!(run("'keys', KEYS[1]", pattern).is_some_and(|it| it.contains(STRAY)), "{pattern}");
     }
     let other_tag = run("'keys', '*:{red}'", "{apple}");

@@ -102,7 +102,9 @@ pub fn fails(kind: &CrossSlot) -> bool {
 #[must_use]
 pub fn is_same_kind(one: &CrossSlot, other: &CrossSlot) -> bool {
     let facts = |kind: &CrossSlot| (kind.database, kind.doubt, kind.keys.is_empty(), fails(kind));
-    if one.command != other.command || facts(one) != facts(other) {
+    // An entry has the keys of its last request, and a refused one must not hide one that has run.
+    let is_same_outcome = (one.strayed > 0) == (other.strayed > 0);
+    if one.command != other.command || facts(one) != facts(other) || !is_same_outcome {
         return false;
     }
     match fails(one) {

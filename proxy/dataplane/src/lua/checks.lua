@@ -108,9 +108,9 @@ local function __codis_refusal(name, kind, other)
   if what == 'part of ' then
     state.remark = state.remark or text
   else
-    state.note = state.note or text
-    local is_name = kind ~= 'list' and kind ~= 'all'
-    if state.mode == '!' or state.mode == '+' and is_name then return text end
+    local is_refused = state.mode == '!' or state.mode == '+' and kind ~= 'list' and kind ~= 'all'
+    state.note = state.note or is_refused and text or 'reported: ' .. text
+    if is_refused then return text end
   end
 end
 
@@ -147,9 +147,10 @@ local function __codis_glob(glob, star)
   if not wild then return __codis_refusal(glob) end
   local start = glob:sub(1, wild - 1)
   if star then return __codis_refusal(start .. '\255', 'sort', glob) end
-  -- A hash tag may follow wildcards, as in `*:{user}`.
+  -- A hash tag may follow wildcards, as in `*:{user}`. In `-]`, the bracket may only end a range.
   local literal, at, in_class = {}, 1, false
-  while at <= #glob do
+  local last = glob:find('-]', 1, true) or #glob
+  while at <= last do
     local char = glob:sub(at, at)
     if char == '\\' then
       at = at + 1
@@ -286,7 +287,7 @@ return result
 
 --- register
 -- Registers each function twice: without checks, and as a twin that takes a context. A library
--- has no global but `redis` while it is loaded.
+-- has no global but `redis` while it is loaded. `__codis_description` stands for that of a twin.
 local function __codis_register(register)
   return function(...)
     local about, callback, more = ...
@@ -301,7 +302,8 @@ local function __codis_register(register)
       return callback(keys, args)
     end
     register(about)
-    about.function_name = '__codis_' .. name
+    local description = about.description
+    about.function_name, about.description = '__codis_' .. name, __codis_description
     about.callback = function(keys, args)
       __codis_context, __codis_state, __codis_keys = table.remove(args) or '', nil, {}
       for i = 1, #keys do __codis_keys[i] = keys[i] end
@@ -309,6 +311,6 @@ local function __codis_register(register)
       __codis_end
     end
     register(about)
-    about.function_name, about.callback = name, callback
+    about.function_name, about.callback, about.description = name, callback, description
   end
 end

@@ -5,7 +5,6 @@
 //! mode, the database, a colon and the slots of the server. A function also gets the placement
 //! rules in JSON, because its library outlasts them.
 
-use super::stray::Reach;
 use crate::slots::{SLOT_COUNT, SlotSet};
 use codis_state::placement::{Neighbours, Placement};
 
@@ -35,17 +34,6 @@ pub(crate) enum Refuses {
     /// Keys and channels, but not commands that list or flush keys.
     Names = b'+',
     All = b'!',
-}
-
-impl Refuses {
-    /// Whether the checks have raised an error for this finding.
-    pub(crate) fn applies_to(self, reach: Reach) -> bool {
-        match reach {
-            Reach::Name => self != Self::Nothing,
-            Reach::List | Reach::Everything => self == Self::All,
-            Reach::Tagged => false,
-        }
-    }
 }
 
 /// What the checks need to know about a call.

@@ -81,13 +81,17 @@ fn refusal(kind: &CrossSlot, advice: &str, unix_ms: u64) -> Option<Problem> {
 /// The problem of a script that has run although it may be wrong.
 fn doubt(kind: &CrossSlot, advice: &str, data: &pb::State) -> Option<Problem> {
     let mode = settings::text(data, Setting::ScriptKeys);
-    let is_lenient = !Compatibility::of(data).refuses_lists_and_functions();
+    let compatibility = Compatibility::of(data);
+    let is_lenient = !compatibility.refuses_lists_and_functions();
     let is_function = kind.command.starts_with("fcall");
     // Commands that find keys by labels have their own name as the key.
     let is_list = kind
         .keys
         .last()
         .is_none_or(|key| key.starts_with(b"ts.") || key.iter().any(|byte| b"*?[".contains(byte)));
+    // A report without keys does not say whether it is of a function.
+    let would_run_again = is_lenient && is_list
+        || !compatibility.added_checks_refuse() && (is_function || kind.keys.is_empty());
     if kind.strayed == 0 || mode == "off" {
         return None;
     }
@@ -95,9 +99,7 @@ fn doubt(kind: &CrossSlot, advice: &str, data: &pb::State) -> Option<Problem> {
     let key = kind.keys.last().map_or("*".to_owned(), |key| key.escape_ascii().to_string());
     let reason = match kind.doubt() {
         // It ran before the setting was changed.
-        ScriptDoubt::None if mode == "refuse" && !(is_lenient && (is_function || is_list)) => {
-            return None;
-        }
+        ScriptDoubt::None if mode == "refuse" && !would_run_again => return None,
         ScriptDoubt::None => {
             let mut problem = problem!(ScriptUsesKeyElsewhere { client, key, database, advice });
             if is_lenient && is_function {

@@ -1,8 +1,9 @@
 //! Adds the checks of `script_keys` to function libraries that lack them: those from before release
 //! 0.5, and those that were loaded without a proxy.
 //!
-//! The leader reads a master's libraries whenever their numbers in INFO change. A proxy writes the
-//! checks, because they follow from its command table. [`swap`] puts them on the server.
+//! The leader reads a master's libraries whenever their numbers in INFO change, or a proxy reports
+//! a function without checks. A proxy writes the checks, because they follow from its command
+//! table. [`swap`] puts them on the server.
 
 mod swap;
 
@@ -49,8 +50,15 @@ enum LibraryError {
     Undone(String, Box<Self>),
 }
 
-/// A master's run id, and its numbers of libraries and functions.
-type Fingerprint = (String, Option<u64>, Option<u64>);
+/// What changes when a master gets a library without checks.
+#[derive(Debug, PartialEq, Eq)]
+struct Fingerprint {
+    run_id: String,
+    libraries: Option<u64>,
+    functions: Option<u64>,
+    /// How often proxies have reported functions that are not known to lack checks.
+    reports: u64,
+}
 
 /// What the leader has found on the master of a group.
 #[derive(Debug, Default)]
@@ -105,12 +113,15 @@ impl Libraries {
 
     /// Whether a proxy's report is of a function that has got its checks since, or is about to.
     pub(super) fn cures(&self, data: &pb::State, report: &CrossSlot) -> bool {
+        self.seems_outdated(report) && !masters(data).is_empty()
+    }
+
+    /// Whether it reports a function without checks that the leader has not found so.
+    fn seems_outdated(&self, report: &CrossSlot) -> bool {
         let name = report.script.to_ascii_lowercase();
         let has_checks =
             |group: &Examined| group.unchecked.as_ref().is_some_and(|all| !all.contains(&name));
-        report.doubt() == ScriptDoubt::PlainLibrary
-            && !masters(data).is_empty()
-            && self.examined.lock().values().all(has_checks)
+        report.doubt() == ScriptDoubt::PlainLibrary && self.examined.lock().values().all(has_checks)
     }
 
     async fn run(self: Arc<Self>) {
@@ -145,9 +156,14 @@ impl Libraries {
         let polled = |(group, address): (u32, String)| Some((group, poll.get(&address)?));
         let mut masters: BTreeMap<_, _> = masters.into_iter().filter_map(polled).collect();
         masters.retain(|_, master| master.last.info.memory.libraries > Some(0));
+        let mut reports = if masters.is_empty() { Vec::new() } else { self.links.cross_slots() };
+        reports.retain(|report| self.seems_outdated(report));
+        let reports = reports.iter().map(|report| report.strayed).sum();
         let fingerprint = |(group, master): (&u32, &&Polled)| {
             let (run_id, memory) = (master.last.stored_run_id(), &master.last.info.memory);
-            let fingerprint = (run_id.to_owned(), memory.libraries, memory.functions);
+            let (libraries, functions) = (memory.libraries, memory.functions);
+            let fingerprint =
+                Fingerprint { run_id: run_id.to_owned(), libraries, functions, reports };
             master.error.is_none().then_some((*group, fingerprint))
         };
         let mut due: BTreeMap<_, _> = masters.iter().filter_map(fingerprint).collect();

@@ -7,7 +7,8 @@
 use super::{ScriptCall, replaced};
 use crate::command::{CommandId, ids};
 use crate::engine::core::{Core, Kind, Lane};
-use crate::lua::library::{self, TWIN};
+use crate::lua::context::{Context, Refuses};
+use crate::lua::library::{self, ADDED, TWIN};
 use crate::resp::{Request, encode, read};
 use crate::topology::ScriptKeys;
 use ahash::AHashMap;
@@ -25,6 +26,8 @@ const MISSING_MAX: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     WithTwin,
+    /// The leader has added the twin.
+    WithAddedTwin,
     Plain,
     /// Nothing. If it is loaded meanwhile, that is most likely through a proxy.
     Missing,
@@ -46,12 +49,15 @@ impl Functions {
     fn take_list(&mut self, reply: &[u8]) {
         let each = |list| read::elements(list).into_iter().flatten();
         let functions = each(reply).filter_map(|library| read::field(library, b"functions"));
-        let names = functions.flat_map(each).filter_map(|it| read::word(read::field(it, b"name")?));
         self.forms.retain(|_, form| *form == Form::Missing);
-        for name in names.map(<[u8]>::to_ascii_lowercase) {
+        for function in functions.flat_map(each) {
+            let field = |name: &[u8]| read::word(read::field(function, name)?);
+            let Some(name) = field(b"name").map(<[u8]>::to_ascii_lowercase) else { continue };
+            let is_added = field(b"description") == Some(ADDED);
+            let with_twin = if is_added { Form::WithAddedTwin } else { Form::WithTwin };
             match name.strip_prefix(TWIN) {
-                Some(own) => _ = self.forms.insert(own.to_vec(), Form::WithTwin),
-                None if self.forms.get(&name) == Some(&Form::WithTwin) => {}
+                Some(own) => _ = self.forms.insert(own.to_vec(), with_twin),
+                None if self.forms.get(&name).is_some_and(|form| *form != Form::Missing) => {}
                 None => _ = self.forms.insert(name, Form::Plain),
             }
         }
@@ -138,7 +144,12 @@ impl Core {
             self.note_unchecked(call, name, ScriptDoubt::PlainLibrary);
             return None;
         }
-        let context = self.context(group, call, |context, rules| context.for_function(rules));
+        let only_reports =
+            form == Some(&Form::WithAddedTwin) && !self.compatibility().added_checks_refuse();
+        let context = self.context(group, call, |context, rules| {
+            let refuses = if only_reports { Refuses::Nothing } else { context.refuses };
+            Context { refuses, ..*context }.for_function(rules)
+        });
         Some(replaced(request, [request.arg(0), &[TWIN, name].concat()], 0, &[context]))
     }
 

@@ -6,8 +6,9 @@ use crate::command::ids;
 use crate::engine::core::connections::backend::Loaded;
 use crate::engine::core::{Backend, Core, InFlight, Kind};
 use crate::ids::BackendId;
+use crate::lua::context::Refuses;
 use crate::lua::library::TWIN;
-use crate::lua::stray::{self, Stray};
+use crate::lua::stray::{self, Reach, Stray};
 use crate::resp::{encode, read, write};
 use codis_service::hex::hex;
 use memchr::memmem::{find, rfind};
@@ -74,7 +75,9 @@ impl Core {
                 return self.restored(backend, entry, result);
             }
             if let Some(stray) = Stray::in_line(line) {
-                let is_refused = self.refuses(entry.command).applies_to(stray.reach);
+                let is_refused = self.refuses(entry.command) != Refuses::Nothing
+                    && stray.reach != Reach::Tagged
+                    && !line.starts_with(stray::REPORTED);
                 self.note_stray(entry, &stray, is_refused);
             }
             return Some(match result {
