@@ -105,8 +105,9 @@ fn a_proxy_without_its_group_uses_the_topology_that_a_release_persisted() {
 
 /// Starts the proxy, and waits until nothing is under way and no leftover keys remain.
 fn complete(fixture: &Fixture, meanwhile: &[&str]) -> (Process, Report) {
-    // The fixtures have slow settings, so that the release could be stopped halfway.
-    let defaults = "config set migration_interval= migration_async_numkeys= barrier_deadline=";
+    // The fixtures have slow settings, so that the release could be stopped halfway. Their long
+    // `barrier_deadline` stays, or a busy machine would abort their promotions.
+    let defaults = "config set migration_interval= migration_async_numkeys=";
     fixture.admin().run(defaults);
     let proxy = fixture.start_proxy();
     (proxy, Report::once_settled(fixture, meanwhile))
