@@ -964,6 +964,11 @@ table! { (Severity, Effect, Remedy);
          What helps: {advice}"
         "{client} 在数据库 {database} 中的脚本 {script} 可能使用其他服务器上的键而不被发现：{reason}。\
          解决办法：{advice}";
+    LibraryDiffers { library, group, other, count } Note Errors None
+        "the function library {library} is not the same in groups {group} and {other} (libraries that differ: \
+         {count}). Send a proxy FUNCTION LOAD REPLACE with the right code, or FUNCTION DELETE if it is not needed"
+        "函数库 {library} 在组 {group} 和组 {other} 中不一致（不一致的函数库：{count} 个）。请向代理发送带有正确代码的 \
+         FUNCTION LOAD REPLACE；若不再需要它，请发送 FUNCTION DELETE";
     ScriptListsUntagged { client, key, database, advice } Note None ListPlacement
         "a script of {client} lists the keys \"{key}\" of database {database}. It misses those that their own hash \
          tags put on other servers. If there are such keys: {advice}"

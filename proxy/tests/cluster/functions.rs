@@ -143,3 +143,26 @@ fn added_checks_only_report_in_an_upgraded_product() {
     bed.admin.run("config set compatibility=0.6 --confirm");
     eventually("it is refused", || is_refused(&put(&mut client, 2)));
 }
+
+#[test]
+fn status_names_a_library_that_differs_between_masters_until_its_advice_is_followed() {
+    let Some(mut bed) = start() else { return };
+    let (mut client, mut master) = (bed.proxies[0].client(), bed.servers[1][0].client());
+    let load = ["FUNCTION", "LOAD", "REPLACE", LIBRARY];
+    let is_named = |bed: &Bed| problems(bed, "LibraryDiffers").contains("library shop");
+    assert_eq!(client.call(&load).error(), None);
+    let Value::Bulk(older) = master.run("FUNCTION DUMP") else { panic!("no dump") };
+    assert_eq!(master.run("FUNCTION FLUSH"), Value::ok());
+    eventually("a missing one is named", || is_named(&bed));
+    let newer = LIBRARY.replace("calls + 1", "calls + 2");
+    assert_eq!(client.call(&["FUNCTION", "LOAD", "REPLACE", &newer]).error(), None);
+    eventually("they are equal", || !is_named(&bed));
+
+    // A leader that dies within a swap leaves this.
+    bed.group.members[0].kill();
+    assert_eq!(master.call(&[&b"FUNCTION"[..], b"RESTORE", &older, b"FLUSH"]), Value::ok());
+    bed.group.members[0].restart();
+    eventually("the next leader names the older code", || is_named(&bed));
+    assert_eq!(client.run("FUNCTION DELETE shop"), Value::ok());
+    eventually("no master has it", || !is_named(&bed));
+}

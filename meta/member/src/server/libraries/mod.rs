@@ -3,8 +3,9 @@
 //!
 //! The leader reads a master's libraries whenever their numbers in INFO change, or a proxy reports
 //! a function without checks. A proxy writes the checks, because they follow from its command
-//! table. [`swap`] puts them on the server.
+//! table. [`swap`] puts them on the server, and [`differences`] compares the masters.
 
+mod differences;
 mod swap;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,7 @@ use codis_backup::BackupError;
 use codis_backup::capture::{Product, ServerConnection};
 use codis_conventions::library::{CHECKED_BYTES_MAX, original};
 use codis_conventions::reserved::ORDER_KEY;
+use codis_problems::Problem;
 use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::Node;
@@ -77,6 +79,7 @@ pub(super) struct Libraries {
     product: Arc<dyn Product>,
     /// By group.
     examined: Mutex<BTreeMap<u32, Examined>>,
+    difference: Mutex<Option<Problem>>,
 }
 
 /// The master of each group whose functions need checks, and may get them now.
@@ -106,9 +109,16 @@ impl Libraries {
             servers: Arc::clone(servers),
             product: Arc::clone(product),
             examined: Mutex::default(),
+            difference: Mutex::default(),
         });
         tasks.spawn(Arc::clone(&libraries).run());
+        tasks.spawn(Arc::clone(&libraries).compare());
         libraries
+    }
+
+    /// Names a library that was not the same on all masters when they were last compared.
+    pub(super) fn difference(&self) -> Option<Problem> {
+        self.difference.lock().clone()
     }
 
     /// Whether a proxy's report is of a function that has got its checks since, or is about to.

@@ -1,0 +1,128 @@
+//! Finds function libraries that are not the same on all masters.
+//!
+//! A client may have changed one without a proxy, or a master may have restarted without its data.
+//! A leader that fails within a [`swap`] leaves a difference too. Nothing on the servers shows
+//! which code is the newer one, so the operator decides.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use codis_backup::capture::{ServerConnection, View};
+use codis_conventions::library::original;
+use codis_problems::{Problem, problem};
+use codis_proto::meta::v1 as pb;
+use sha2::{Digest, Sha256};
+use tokio::time::sleep;
+
+use super::{Libraries, LibraryError, swap};
+
+/// The time between two rounds. The masters are read when their numbers in INFO change, and then
+/// until two rounds find the same code.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// New code need not change these numbers, so all masters are read after this many rounds.
+const ROUNDS_WHILE_EQUAL: u32 = 60;
+const ROUNDS_WHILE_DIFFERENT: u32 = 5;
+
+/// The digests of the clients' code on a master, by library.
+type Digests = BTreeMap<String, [u8; 32]>;
+
+fn masters_with_slots(data: &pb::State) -> Vec<(u32, String)> {
+    let owners: BTreeSet<u32> = data.slots.iter().map(|slot| slot.group).collect();
+    let groups = data.groups.values().filter(|group| owners.contains(&group.id));
+    groups.filter_map(|group| Some((group.id, group.servers.first()?.address.clone()))).collect()
+}
+
+/// Names the first library that differs, and counts all of them.
+fn difference(groups: &BTreeMap<u32, Digests>) -> Option<Problem> {
+    let (group, own) = groups.first_key_value()?;
+    let names: BTreeSet<&String> = groups.values().flat_map(BTreeMap::keys).collect();
+    let mut differing = names.into_iter().filter_map(|library| {
+        let (other, _) = groups.iter().find(|(_, all)| all.get(library) != own.get(library))?;
+        Some((library, other))
+    });
+    let (library, other) = differing.next()?;
+    let count = differing.count() + 1;
+    Some(problem!(LibraryDiffers { library, group: *group, other, count }))
+}
+
+impl Libraries {
+    /// Compares the masters whenever this member leads.
+    pub(super) async fn compare(self: Arc<Self>) {
+        let mut standing = self.node.standing();
+        while standing.wait_for(|standing| standing.leads).await.is_ok() {
+            let (mut known, mut last_counts, mut rounds_left) = (BTreeMap::new(), Vec::new(), 0);
+            while standing.borrow().leads {
+                let counts = self.counts().await;
+                if counts == last_counts && rounds_left > 0 {
+                    rounds_left -= 1;
+                } else {
+                    let found = self.read_all(&counts, &known).await;
+                    // A client's change reaches the masters one after another.
+                    rounds_left = if found == known { self.publish(difference(&found)) } else { 0 };
+                    (known, last_counts) = (found, counts);
+                }
+                sleep(INTERVAL).await;
+            }
+            self.publish(None);
+        }
+    }
+
+    /// Each group with its numbers of libraries and functions; nothing if none can differ.
+    async fn counts(&self) -> Vec<(u32, u64, u64)> {
+        let poll = self.servers.polled();
+        if poll.values().all(|server| server.last.info.memory.libraries.unwrap_or(0) == 0) {
+            return Vec::new();
+        }
+        let masters = self.node.read_stale(|state| masters_with_slots(state.data())).await;
+        let counts = |(group, address): (u32, String)| {
+            // Servers before Redis 7.0 have no functions.
+            let memory = &poll.get(&address)?.last.info.memory;
+            Some((group, memory.libraries?, memory.functions?))
+        };
+        let counts: Vec<_> = masters.unwrap_or_default().into_iter().filter_map(counts).collect();
+        if counts.len() > 1 { counts } else { Vec::new() }
+    }
+
+    /// A master that cannot be read keeps the digests that are `known`.
+    async fn read_all(
+        &self,
+        counts: &[(u32, u64, u64)],
+        known: &BTreeMap<u32, Digests>,
+    ) -> BTreeMap<u32, Digests> {
+        let mut found = BTreeMap::new();
+        if counts.is_empty() {
+            return found;
+        }
+        let Ok(view) = self.product.view(true).await else { return known.clone() };
+        for (group, ..) in counts {
+            let read = self.digests(&view, *group).await.inspect_err(|error| {
+                tracing::debug!("cannot read the function libraries of group {group}: {error}");
+            });
+            if let Some(digests) = read.ok().or_else(|| known.get(group).cloned()) {
+                found.insert(*group, digests);
+            }
+        }
+        found
+    }
+
+    async fn digests(&self, view: &View, group: u32) -> Result<Digests, LibraryError> {
+        let mut master = ServerConnection::master(&*self.product, view, group).await?;
+        let mut digests = Digests::new();
+        for library in swap::list(&mut master, "*").await? {
+            digests.insert(library.name, Sha256::digest(original(&library.code)).into());
+        }
+        Ok(digests)
+    }
+
+    /// Returns the number of rounds until the next comparison.
+    fn publish(&self, difference: Option<Problem>) -> u32 {
+        let before = std::mem::replace(&mut *self.difference.lock(), difference.clone());
+        let Some(problem) = &difference else { return ROUNDS_WHILE_EQUAL };
+        if before != difference {
+            tracing::warn!("{}", problem.text);
+        }
+        ROUNDS_WHILE_DIFFERENT
+    }
+}
