@@ -27,7 +27,18 @@ if cargo tree --locked -p codis-dataplane -e normal --prefix none | grep -E "$ba
     exit 1
 fi
 
-cargo clippy --locked --workspace --all-targets -- -D warnings
+for manifest in $(listed '*/Cargo.toml'); do
+    crate=${manifest%/*} name=$(sed -n '0,/^name = "\(.*\)"$/s//\1/p' "$manifest")
+    grep -rqsE 'debug_assert(_eq|_ne)?!' "$crate"/{src,tests,admin} || continue
+    profile=$(sed -n "/^\[profile.test.package.$name]/,/^\$/p" Cargo.toml)
+    if [[ $profile != *'debug-assertions = true'* ]]; then
+        echo "error: tests skip the debug_assert! of $name: see profile.test in Cargo.toml" >&2
+        exit 1
+    fi
+done
+
+CARGO_PROFILE_DEV_INCREMENTAL=$(scripts/incremental.sh) \
+    cargo clippy --locked --workspace --all-targets -- -D warnings
 if command -v shellcheck >/dev/null; then
     listed -z -- '*.sh' .ci/run | xargs -0 shellcheck
 else

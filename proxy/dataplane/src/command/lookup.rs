@@ -217,13 +217,17 @@ pub(super) fn arity_fits(id: CommandId, len: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeMap;
+    use std::sync::LazyLock;
 
-    /// The expected result of `lookup`, by a linear search.
+    /// The expected result of `lookup`, from an ordinary map.
     fn search(name: &[u8]) -> Option<CommandId> {
-        let found = COMMANDS.iter().position(|command| {
-            !command.name.contains('|') && command.name.as_bytes().eq_ignore_ascii_case(name)
+        static IDS: LazyLock<BTreeMap<&[u8], CommandId>> = LazyLock::new(|| {
+            let commands =
+                COMMANDS.iter().zip(0..).filter(|(command, _)| !command.name.contains('|'));
+            commands.map(|(command, at)| (command.name.as_bytes(), CommandId(at))).collect()
         });
-        found.map(|at| CommandId(at as u16))
+        IDS.get(&name.to_ascii_lowercase()[..]).copied()
     }
 
     fn check(name: &[u8]) {
