@@ -17,7 +17,7 @@ run: ## Run two Redis masters with replicas, the proxy and its metadata group on
 test: $(if $(filter 1,$(LINT)),lint) ## Run every kind of test at a small size; T=PATTERN builds and runs only these
 	@scripts/test.sh small
 
-test-full: ## Run all tests at their full size, on all releases; PART=NAME and T=PATTERN repeat what failed
+test-full: ## Run all tests at their full size, on all releases; a second run skips what has passed
 	@scripts/test.sh full
 
 lint: ## Check formatting, links, Rust, JavaScript, Python, and shell scripts if shellcheck is installed

@@ -58,8 +58,8 @@ python() {
 
     mapfile -t files < <(sources '*.py')
     [ ${#files[@]} -gt 0 ] || return 0
-    "$tools/venv/bin/mypy" --strict --follow-imports=silent --explicit-package-bases \
-        --no-error-summary --cache-dir "$tools/mypy" "${files[@]}"
+    MYPYPATH=scripts/runner "$tools/venv/bin/mypy" --strict --follow-imports=silent \
+        --explicit-package-bases --no-error-summary --cache-dir "$tools/mypy" "${files[@]}"
 }
 
 # Tests and the lint may run at the same time, and install into the same folder.

@@ -13,4 +13,4 @@ bin=$(realpath "${CODIS_BIN_DIR:-$(scripts/build-release.sh "$commit")}")
 mapfile -t pages < <(git ls-tree -r --name-only "$commit" docs/monitoring/alerts.yml docs/start)
 [ ${#pages[@]} = 0 ] ||
     git archive "$commit" "${pages[@]}" | xz -9e >"meta/tests/interfaces/behaviour/manuals/$release.tar.xz"
-CODIS_RECORD_RELEASE=$release CODIS_INTERFACES_OF=$bin T=behaviour:: exec scripts/test.sh small
+CODIS_RECORD_RELEASE=$release CODIS_INTERFACES_OF=$bin T=behaviour:: exec scripts/test.sh full

@@ -12,7 +12,8 @@ fi
 logs=$(mktemp -d)
 trap 'rm -rf "$logs"' EXIT
 export CODIS_TEST_SIZE=full
-CODIS_RECORD_LOGS=$logs cargo test --locked -q -p codis-state --test state -- --skip bounds::
+CODIS_RECORD_LOGS=$logs cargo test --locked -q -p codis-state --test state \
+    -- --include-ignored --skip bounds::
 # The random tests repeat each other, and their first seeds are enough.
 for log in "$logs"/*; do
     case $log in

@@ -37,7 +37,8 @@ echo "SEED=$seed"
 properties() {
     PROPTEST_RNG_SEED=$seed PROPTEST_CASES=${PROPTEST_CASES:-10000} \
         cargo test --locked --release --lib \
-            -p codis-service -p codis-config -p codis-member -p codis-dataplane -p codis-proxy
+            -p codis-service -p codis-config -p codis-member -p codis-dataplane -p codis-proxy \
+            -- --include-ignored
 }
 
 faults() {
@@ -51,12 +52,13 @@ simulation() {
     local -x SEEDS=${SEEDS:-1000000}
     local -x SEED=$seed
     echo "$SEEDS seeds, starting with $SEED"
-    cargo test --locked --release -p codis-simulation -- --nocapture
+    cargo test --locked --release -p codis-simulation -- --include-ignored --nocapture
     # Failovers have as many short histories. The long ones have thousands of steps each.
     cargo test --locked --release -p codis-reconcile --lib -- --nocapture in_many_short_histories
     SEEDS=$((SEEDS / 1000 + 1)) \
         cargo test --locked --release -p codis-reconcile --lib \
-        -- --nocapture --skip in_many_short_histories tests::failover:: tests::simulation::
+        -- --include-ignored --nocapture --skip in_many_short_histories \
+        tests::failover:: tests::simulation::
 }
 
 moves() {
@@ -65,7 +67,7 @@ moves() {
     CODIS_MOVE_KEYS=${CODIS_MOVE_KEYS:-500000} CODIS_MOVE_FREEZE_SECONDS=10 \
         CODIS_MOVE_ELEMENTS=1000000 \
         cargo test --locked --release -p codis-proxy --test cluster \
-        -- --nocapture --test-threads 1 moves::
+        -- --include-ignored --nocapture --test-threads 1 moves::
 }
 
 differential() {
@@ -76,7 +78,7 @@ differential() {
 
 epoll() {
     scripts/install.sh redis-server=redis-server
-    CODIS_TEST_IO=epoll cargo test --locked --workspace --test integration
+    CODIS_TEST_IO=epoll cargo test --locked --workspace --test integration -- --include-ignored
 }
 
 servers() {

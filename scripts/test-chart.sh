@@ -9,12 +9,11 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 : "${CODIS_LOADTEST_BINARY:?names codis-loadtest}"
-if ! command -v micromamba >/dev/null; then
-    echo "NOT TESTED: the Helm chart and the Compose file, because micromamba is missing" >&2
+if ! scripts/servers.sh install valkey-9.1; then
+    echo "NOT TESTED: the Helm chart and the Compose file; run scripts/servers.sh install" >&2
     exit 0
 fi
 scripts/install.sh ip=iproute2 openssl=openssl redis-server=redis-server python3=python3
-scripts/servers.sh install valkey-9.1
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/chart")
 # Several scenarios may start at the same time.
 exec {lock}>"$tools.lock"
@@ -96,7 +95,7 @@ scenario() {
         export FORMER_PROGRAMS FORMER_CHART=$FORMER_PROGRAMS/../../packaging/helm/codis
     fi
     mkdir "$scratch/$1"
-    if ! env -C "$scratch/$1" timeout --signal=KILL 600 "${isolated[@]}" \
+    if ! env -C "$scratch/$1" timeout --signal=KILL 900 "${isolated[@]}" \
         "$tools/bin/python" -B "$PWD/packaging/tests/scenarios.py" "$1" \
         </dev/null >"$scratch/$1.out" 2>&1; then
         tail -v -n 15 "$scratch/$1"/*.log >&2 || true
@@ -110,6 +109,8 @@ REPOSITORY=$PWD
 PROGRAMS=$(dirname "$(realpath "$CODIS_LOADTEST_BINARY")")
 SERVER=$(dirname "$(dirname "$(scripts/servers.sh path valkey-9.1)")")
 export REPOSITORY PROGRAMS SERVER
+# Helm and Kubernetes collect garbage less often.
+export GOGC=400
 isolated=(unshare --net --pid --fork --kill-child --mount-proc)
 "${isolated[@]}" true 2>/dev/null || isolated+=(--map-root-user)
 

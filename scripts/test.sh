@@ -3,6 +3,7 @@
 #
 #   T      runs only the tests with this text in their name, which includes their modules
 #   PART   runs only these parts
+#   AGAIN  with 1, `full` repeats the tests that have passed on these sources
 #
 # A part is one run of cargo-nextest. .config/nextest.toml says which tests it has.
 set -euo pipefail
@@ -13,7 +14,7 @@ usage() {
     exit 2
 }
 
-size=${1:-} pattern=${T:-}
+size=${1:-} pattern=${T:-} again=${AGAIN:-}
 case $size in
 small) known=(main epoll redis-8.8 valkey-9.1) ;;
 full) known=(main epoll redis-8.8 valkey-9.1 simulations instructions) ;;
@@ -27,7 +28,7 @@ for part in "${parts[@]}"; do
     [[ " ${known[*]} " == *" $part "* ]] || usage "there is no part '$part', only: ${known[*]}"
 done
 # Some tests run make.
-unset T PART MAKEFLAGS MFLAGS MAKELEVEL
+unset T PART AGAIN MAKEFLAGS MFLAGS MAKELEVEL
 
 scripts/need-rust.sh
 scripts/install.sh redis-server=redis-server redis-cli=redis-tools openssl=openssl ip=iproute2 \
@@ -40,10 +41,18 @@ if [ -z "$pattern" ]; then
         /usr/lib/redis/modules/redisearch.so=redis-redisearch)
     [ -n "${CODIS_CHROMIUM:-}" ] || packages+=(chromium=chromium)
     scripts/install.sh "${packages[@]}" || true
+    mapfile -t servers < <(scripts/servers.sh names)
+    [ "$size" = small ] || servers+=(seaweedfs)
+    # The report has one line for all tests that lack them.
+    ! command -v micromamba >/dev/null || scripts/servers.sh install "${servers[@]}" || true
+    # Within a test of the Helm chart, this build would use up its time.
+    [[ $size:${parts[*]} != full:*main* ]] || scripts/build-release.sh 0.4 >/dev/null || true
 fi
 # Some tests have 10,000 connections. They report an error if this limit is too low.
 ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
 
+CARGO_PROFILE_DEV_INCREMENTAL=$(scripts/incremental.sh)
+export CARGO_PROFILE_DEV_INCREMENTAL
 # It would override the profiles, and cause a second build.
 unset CARGO_INCREMENTAL
 export CODIS_TEST_SIZE=$size
@@ -58,7 +67,7 @@ optimised=(--config profile.test.package.codis-dataplane.opt-level=2
     --config profile.test.package.codis-dataplane.codegen-units=1
     --config profile.test.package.codis-dataplane.incremental=false
     --config profile.test.package.codis-simulation.opt-level=2)
-options=(--locked)
+options=()
 # A pattern need not match in every part. The report fails if it matches in none.
 [ -z "$pattern" ] || options+=(--no-tests=pass -E "test(~$pattern)")
 # The report decides whether a test may count as flaky.
@@ -66,35 +75,55 @@ options=(--locked)
 results=$(mktemp -d) outputs=$(mktemp -d)
 trap 'rm -rf "$results" "$outputs"' EXIT
 
+# Prints the folder for the reports of the current part, and removes those of other sources.
+reports() { python3 -B scripts/runner/resume.py folder "target/nextest/$size/$part"; }
+
 # run PROFILE [PACKAGE CARGO_OPTION...]: runs the current part.
 run() {
-    local junit=target/nextest/$part/$1/junit.xml chosen code=0
-    chosen=$(python3 -B scripts/runner/targets.py "$pattern" "${2:-}")
-    [ -n "$chosen" ] || return 0
-    rm -f "$junit"
-    # Parts with the same profile may run at the same time.
-    echo "store.dir = 'target/nextest/$part'" >"$outputs/$part.toml"
+    local targets chosen folder store remaining=() code=0
+    targets=$(python3 -B scripts/runner/targets.py "$pattern" "${2:-}")
+    [ -n "$targets" ] || return 0
+    read -ra chosen <<<"--locked --profile $1 $targets ${*:3}"
+    [ "$size" = small ] || chosen+=(--run-ignored all)
+    folder=$(reports)
+    if [ -z "$pattern" ] && [ -n "$(ls "$folder")" ]; then
+        "$nextest" nextest list --message-format json "${chosen[@]}" >"$outputs/listed"
+        python3 -B scripts/runner/resume.py remaining "$folder" "$results/$part.earlier" \
+            <"$outputs/listed" >"$outputs/remaining"
+        mapfile -t remaining <"$outputs/remaining"
+        [ ${#remaining[@]} -gt 0 ] || return 0
+    fi
+    store=$folder/$(date +%s%N)
+    echo "store.dir = '$store'" >"$outputs/$part.toml"
     # A background job ignores SIGINT, and the tests' processes would inherit that.
-    # shellcheck disable=SC2086 # one word per option
-    env --default-signal=INT "$nextest" nextest run --profile "$1" "${options[@]}" $chosen \
-        --tool-config-file "parts:$outputs/$part.toml" "${@:3}" || code=$?
+    env --default-signal=INT "$nextest" nextest run "${chosen[@]}" "${options[@]}" \
+        --tool-config-file "parts:$outputs/$part.toml" "${remaining[@]}" || code=$?
     # 100 means that tests have failed, or were interrupted.
     [ $code = 0 ] || [ $code = 100 ] || exit $code
     [ $code = 0 ] || touch "$results/$part.failed"
-    cp "$junit" "$results/$part.xml"
+    cp "$store/$1/junit.xml" "$results/$part.xml"
+}
+
+count_instructions() {
+    local folder
+    folder=$(reports)
+    if [ -e "$folder/passed" ]; then
+        echo 1 >"$results/$part.earlier"
+    elif bench/instructions.sh --tested; then
+        touch "$folder/passed" "$results/$part.passed"
+    else
+        touch "$results/$part.failed"
+    fi
 }
 
 # Runs the current part.
 run_part() {
-    echo "=== $part"
+    echo "=== $part, after $SECONDS s"
     case $part in
     main) run "${size/small/default}" ;;
     epoll) CODIS_TEST_IO=epoll run "$size-epoll" ;;
     simulations) run full-simulations codis-simulation "${optimised[@]}" ;;
-    instructions)
-        if bench/instructions.sh --tested; then end=passed; else end=failed; fi
-        touch "$results/$part.$end"
-        ;;
+    instructions) count_instructions ;;
     *)
         if server=$(scripts/servers.sh path "$part" 2>/dev/null); then
             CODIS_TEST_SERVER=$server run "$size-release"
@@ -103,9 +132,14 @@ run_part() {
         fi
         ;;
     esac
+    # If a file has changed meanwhile, it is unknown which sources have passed.
+    reports >/dev/null
 }
 
-trap 'exit 130' INT
+if [ "$size" = small ] || [[ $again = 1 && -z $pattern ]]; then
+    rm -rf "${parts[@]/#/target/nextest/$size/}"
+fi
+trap 'reports >/dev/null; exit 130' INT
 declare -A running
 for part in "${parts[@]}"; do
     if [ "$size" = full ] || [ "$part" = main ] || [ ${#parts[@]} = 1 ]; then

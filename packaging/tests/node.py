@@ -23,10 +23,12 @@ def shell(script: str) -> None:
 
 
 def eventually(what: str, holds: Callable[[], object]) -> None:
-    end = time.monotonic() + TIMEOUT_S
+    began = time.monotonic()
     while not holds():
-        assert time.monotonic() < end, f"waited too long until {what}"
-        time.sleep(0.3)
+        waited_s = time.monotonic() - began
+        assert waited_s < TIMEOUT_S, f"waited too long until {what}"
+        # Most conditions start a program, which takes the CPU from what they wait for.
+        time.sleep(min(0.3 + waited_s / 20, 1))
 
 
 def folder_of(image: str) -> str:

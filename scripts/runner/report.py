@@ -3,7 +3,8 @@
     report.py small|full FOLDER
 
 The folder has files that are named after the parts of the run: PART.xml is nextest's JUnit report,
-and PART.passed, PART.failed and PART.missing are empty.
+PART.earlier has the number of tests that passed in earlier runs, and PART.passed, PART.failed and
+PART.missing are empty.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ EXPIRED_WAIT = re.compile(
 )
 PANIC = re.compile(r"^thread .* panicked at .*\n", re.M)
 SKIP = re.compile(r"NOT (?:TESTED|APPLICABLE): .*")
+LACKS_SERVER = "; run scripts/servers.sh install"
 
 
 def printed(attempt: ElementTree.Element) -> str:
@@ -43,9 +45,25 @@ def reason(output: str) -> str:
 class Report:
     command: str
     passed: int = 0
+    passed_earlier: int = 0
     skips: list[str] = field(default_factory=list)
     flaky: list[str] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
+
+    @property
+    def untested(self) -> list[str]:
+        return [skip for skip in self.skips if skip.startswith("NOT TESTED")]
+
+    def skip_lines(self) -> list[str]:
+        """All skips for missing servers have the same cure, so they share a line."""
+        lacking = {skip for skip in self.untested if LACKS_SERVER in skip}
+        lines = sorted(set(self.skips) - lacking)
+        if lacking:
+            lines.append(
+                f"NOT TESTED: {len(lacking)} checks lack servers from conda-forge"
+                f"{LACKS_SERVER}, which needs micromamba"
+            )
+        return lines
 
     def add_test(self, part: str, test: ElementTree.Element) -> None:
         name = test.get("name")
@@ -67,27 +85,30 @@ class Report:
                 self.add_test(part, test)
         if (folder / f"{part}.passed").exists():
             self.passed += 1
+        if (folder / f"{part}.earlier").exists():
+            self.passed_earlier += int((folder / f"{part}.earlier").read_text())
         if (folder / f"{part}.failed").exists() and len(self.failures) == failures:
             self.failures.append(f"FAILED: {self.command} PART={part}")
         if (folder / f"{part}.missing").exists():
-            self.skips.append(f"NOT TESTED: {part}; run scripts/servers.sh install")
+            self.skips.append(f"NOT TESTED: {part}{LACKS_SERVER}")
 
 
 def main(size: str, folder: Path, is_ci: bool) -> int:
     report = Report("make test-full" if size == "full" else "make test")
     for part in sorted({file.stem for file in folder.iterdir()}):
         report.add_part(folder, part)
-    skips = sorted(set(report.skips))
-    for line in skips + report.flaky + report.failures:
+    for line in report.skip_lines() + report.flaky + report.failures:
         print(line)
+    if report.passed_earlier:
+        print(f"{report.passed_earlier} passed earlier on these sources; AGAIN=1 repeats them")
     print(
         f"{report.passed} passed, {len(report.failures)} failed, {len(report.flaky)} repeated, "
-        f"{len(skips)} skips"
+        f"{len(set(report.skips))} skips"
     )
-    if is_ci and any(skip.startswith("NOT TESTED") for skip in skips):
+    if is_ci and report.untested:
         print("error: with CI=true, the machine must have all that the tests need")
         return 1
-    if not report.passed and not report.failures:
+    if not report.passed + report.passed_earlier and not report.failures:
         hint = "" if size == "full" else "; some tests run only in `make test-full`"
         print(f"error: no test has run: check T and PART{hint}")
         return 1

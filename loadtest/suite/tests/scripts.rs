@@ -42,6 +42,7 @@ fn the_web_page_works_in_a_browser() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn the_command_lines_of_codis_work_with_zookeeper_and_a_browser() {
     passes(&mut command("scripts/test-page.sh zookeeper"));
 }
@@ -52,6 +53,7 @@ fn the_start_pages_work_as_written() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn the_start_pages_of_earlier_releases_work_as_written() {
     let folder = "meta/tests/interfaces/behaviour/manuals";
     for release in ["0.3", "0.4", "0.5"] {
@@ -65,66 +67,79 @@ fn the_helm_chart_gives_valid_manifests() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_rolls_all_pods() {
     passes_in_namespaces("scripts/test-chart.sh rolls_all_pods");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_refuses_harmful_values() {
     passes_in_namespaces("scripts/test-chart.sh refuses_harmful_values");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_keeps_the_data_of_a_single_server() {
     passes_in_namespaces("scripts/test-chart.sh keeps_the_data_of_a_single_server");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_scales_and_rolls_back() {
     passes_in_namespaces("scripts/test-chart.sh scales_and_rolls_back");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_survives_nodes_with_cached_names() {
     passes_in_namespaces("scripts/test-chart.sh survives_nodes_with_cached_names");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_works_with_ipv6_and_tls() {
     passes_in_namespaces("scripts/test-chart.sh ipv6_and_tls");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_changes_the_password() {
     passes_in_namespaces("scripts/test-chart.sh changes_the_password");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_upgrades_from_the_last_release() {
     passes_in_namespaces("scripts/test-chart.sh upgrades_from_the_last_release");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_installs_and_uninstalls_without_helm() {
     passes_in_namespaces("scripts/test-chart.sh installs_and_uninstalls_without_helm");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_needs_only_its_namespace() {
     passes_in_namespaces("scripts/test-chart.sh needs_only_its_namespace");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_keeps_the_pipelines_of_0_4() {
     passes_in_namespaces("scripts/test-chart.sh keeps_the_pipelines_of_0_4");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn the_compose_file_starts_a_product() {
     passes_in_namespaces("scripts/test-chart.sh compose");
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn applications_work_unchanged() {
     passes(command("scripts/clients.sh").args(["", "quick"]));
 }
@@ -140,6 +155,7 @@ fn alerts_fire_and_use_only_metrics_that_exist() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn the_lint_finds_faults_in_javascript_and_python() {
     passes(&mut command("scripts/test-lint-languages.sh"));
 }
@@ -155,6 +171,7 @@ fn make_soak_ends_at_the_first_failure() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn the_runner_selects_tests_and_judges_their_results() {
     let mut tests = command("python3 -B -m unittest discover -s scripts/runner/tests");
     passes(tests.env("PYTHONPATH", "scripts/runner"));

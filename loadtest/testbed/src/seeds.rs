@@ -94,7 +94,8 @@ impl Seeds {
         if let Some((seed, why)) = failures.into_iter().min() {
             // The test harness names a thread after its test.
             let test = std::thread::current().name().unwrap_or_default().to_owned();
-            panic!("seed {seed}: {why}\nrun it alone: make test SEED={seed} T={test}");
+            let target = sized("test", "test-full");
+            panic!("seed {seed}: {why}\nrun it alone: make {target} SEED={seed} T={test}");
         }
         (count, sums.map(AtomicU64::into_inner))
     }

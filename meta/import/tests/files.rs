@@ -422,6 +422,7 @@ fn a_target_that_evicts_fails_the_import_of_a_file() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn large_keys_are_written_in_pieces() {
     let (source, target) = (Redis::start(), Redis::start());
     let fill = "for i = 1, 5000 do local v = i .. string.rep('x', 1000) \

@@ -106,6 +106,7 @@ fn slots_move_from_codis_servers_to_a_current_one_under_load_and_no_client_notic
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn with_a_password_slots_move_among_servers_of_codis_by_their_own_command() {
     let bed = Bed::start_with_password(1, PASSWORD);
     let [one, other] = [(); 2].map(|()| CodisServer::start_with_password(PASSWORD));

@@ -53,6 +53,7 @@ fn members_proxies_and_operators_work_together_over_tls() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_client_that_does_not_trust_the_ca_gets_an_error() {
     let authority = Authority::new();
     let other = Authority::new();

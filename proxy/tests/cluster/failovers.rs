@@ -133,6 +133,7 @@ fn clients_of_a_killed_master_get_errors_only_for_writes_in_flight() {
 
 /// A machine that is gone may have its address, or its host name, given to another one.
 #[test]
+#[ignore = "runs in make test-full"]
 fn an_address_that_leads_to_the_server_of_another_group_is_not_used() {
     let bed = Bed::start(1);
     expect_failovers(&bed.admin);
@@ -270,6 +271,7 @@ fn a_replica_that_serves_no_stale_data_replaces_its_master() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_restarted_proxy_uses_a_flushed_master_while_no_leader_can_restore_its_fence() {
     let mut bed = Bed::start(1);
     bed.sync();

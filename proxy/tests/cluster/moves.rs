@@ -84,6 +84,7 @@ fn replicas_have_the_moved_keys_before_the_source_removes_them() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_replica_makes_the_snapshot_and_no_setting_stays_changed() {
     let bed = Bed::start(1);
     bed.sync();
@@ -308,6 +309,7 @@ fn a_flush_in_the_middle_of_a_move_leaves_nothing_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_target_that_dies_for_good_is_noticed_by_no_client_and_the_slots_stay() {
     let bed = Bed::start(1);
     let mut third = Redis::start();

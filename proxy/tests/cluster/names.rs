@@ -160,6 +160,7 @@ fn servers_that_get_each_others_addresses_keep_their_data_and_their_groups() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn empty_servers_that_were_taken_for_others_keep_the_writes_that_they_have_got() {
     if is_outside("empty_servers_that_were_taken_for_others_keep_the_writes_that_they_have_got") {
         return;
@@ -176,6 +177,7 @@ fn empty_servers_that_were_taken_for_others_keep_the_writes_that_they_have_got()
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_server_that_was_made_a_replica_of_another_group_returns_to_its_own() {
     if is_outside("a_server_that_was_made_a_replica_of_another_group_returns_to_its_own") {
         return;
@@ -197,6 +199,7 @@ fn a_server_that_was_made_a_replica_of_another_group_returns_to_its_own() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_new_process_that_two_names_lead_to_keeps_the_writes_that_it_has_got() {
     if is_outside("a_new_process_that_two_names_lead_to_keeps_the_writes_that_it_has_got") {
         return;
@@ -260,6 +263,7 @@ fn with_spare() -> Named {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn the_data_of_a_master_is_awaited_and_not_wiped_under_the_name_of_a_spare() {
     if is_outside("the_data_of_a_master_is_awaited_and_not_wiped_under_the_name_of_a_spare") {
         return;
@@ -281,6 +285,7 @@ fn the_data_of_a_master_is_awaited_and_not_wiped_under_the_name_of_a_spare() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_spare_that_was_taken_for_a_master_keeps_the_writes_that_it_has_got() {
     if is_outside("a_spare_that_was_taken_for_a_master_keeps_the_writes_that_it_has_got") {
         return;
@@ -296,6 +301,7 @@ fn a_spare_that_was_taken_for_a_master_keeps_the_writes_that_it_has_got() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_replica_follows_the_last_address_of_its_master_while_the_name_server_is_down() {
     if is_outside("a_replica_follows_the_last_address_of_its_master_while_the_name_server_is_down")
     {
@@ -312,6 +318,7 @@ fn a_replica_follows_the_last_address_of_its_master_while_the_name_server_is_dow
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn an_empty_server_that_announces_its_name_is_taken_for_no_other() {
     if is_outside("an_empty_server_that_announces_its_name_is_taken_for_no_other") {
         return;

@@ -65,6 +65,7 @@ fn a_drain_fails_and_its_source_stays_if_the_target_loses_the_keys() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_replica_that_holds_up_the_restarted_master_of_a_drained_group_can_be_removed() {
     let mut bed = Bed::start(1);
     bed.sync();

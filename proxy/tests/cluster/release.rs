@@ -79,6 +79,7 @@ fn a_released_group_keeps_its_data_and_its_replication_through_restarts() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_server_that_is_down_needs_force_and_is_released_later() {
     let (bed, master, mut replica) = product();
     // Its file gets the leader's login, as that of an adopted replica does.

@@ -35,6 +35,7 @@ fn moves_that_cannot_fit_are_refused_and_others_are_made() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_target_that_evicts_gets_a_warning_and_the_result_counts_the_keys() {
     let bed = with_a_small_target("allkeys-lru");
     let plan = bed.admin.run("group drain --gid 1");

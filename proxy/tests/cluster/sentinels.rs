@@ -51,6 +51,7 @@ impl Sentinels {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn sentinels_do_not_bring_back_a_master_that_could_not_follow_its_successor() {
     let bed = Bed::start(1);
     let old = Redis::start_with(RedisOptions::default());

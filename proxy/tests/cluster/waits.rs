@@ -127,6 +127,7 @@ fn assert_popped_once(pushed: &[String], popped: &[String]) {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn every_element_is_popped_once_from_lists_on_several_servers_while_slots_move() {
     let bed = Bed::start(1);
     let migrate = |(beg, end, gid): (u32, u32, u32)| {

@@ -72,6 +72,7 @@ fn a_write_that_no_replica_has_is_an_error_and_later_ones_are_refused_before_the
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_proxy_without_the_metadata_group_serves_reads_only_while_the_master_has_its_replica() {
     let mut bed = Bed::start_with_password(1, "secret");
     bed.sync();

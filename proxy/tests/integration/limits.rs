@@ -56,6 +56,7 @@ fn a_client_beyond_the_limit_gets_an_error_and_is_closed() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn values_of_100_mb_pass_both_ways_redis_too() {
     let cluster = Cluster::start();
     let mut client = cluster.client();
@@ -164,6 +165,7 @@ fn a_client_that_never_reads_is_cut_off_and_others_continue() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn memory_of_large_replies_is_given_back() {
     let mut cluster = Cluster::start();
     let large = "x".repeat(5 * MB as usize);

@@ -90,6 +90,7 @@ fn a_seed_runs_the_same_way_each_time() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn every_broken_rule_is_found() {
     let first = SEEDS.range(1).start;
     let found = |bug: Bug| {

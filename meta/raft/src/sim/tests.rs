@@ -68,6 +68,7 @@ fn a_group_survives_faults_while_its_members_change() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn the_faults_of_the_simulation_do_happen() {
     let mut seen = std::collections::BTreeMap::new();
     for seed in 0..12 {

@@ -201,6 +201,7 @@ fn a_leader_that_does_not_compare_data_loses_writes() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_replica_that_is_always_late_does_not_replace_a_master() {
     let plan = Plan::new(3, Trouble::FaultBesideLateReplica);
     assert!(keeps_all(plan)[0] > 0, "no master was replaced");
@@ -223,6 +224,7 @@ fn a_replaced_master_does_not_return_in_place_of_newer_writes() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_long_search_finds_a_leader_that_forgets_successors() {
     let blind = Plan { broken: Broken::Successors, ..Plan::new(3, Trouble::SuccessorRestarts) };
     assert!(loses_some(10 * SEEDS.all, blind), "the simulation is blind to it");
@@ -248,6 +250,7 @@ fn after_a_power_cut_the_replica_with_all_confirmed_writes_is_found() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_long_search_finds_a_leader_that_ignores_ticks_or_silence() {
     for broken in [Broken::Ticks, Broken::Silence] {
         let blind = Plan { broken, ..Plan::new(3, Trouble::PowerCut) };

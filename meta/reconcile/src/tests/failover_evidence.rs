@@ -42,6 +42,7 @@ async fn a_master_that_lost_its_data_waits_for_a_silent_replica_until_that_is_re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in make test-full"]
 async fn a_snapshot_from_elsewhere_neither_wipes_the_replica_nor_is_wiped() {
     let (mut master, replica, other) = (redis(), redis(), redis());
     assert_eq!(other.client().run("SET foreign data"), Value::ok());
@@ -103,6 +104,7 @@ async fn an_older_replica_gets_the_last_writes_of_a_newer_one_and_becomes_the_ma
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in make test-full"]
 async fn a_snapshot_that_is_older_than_the_masters_last_one_is_kept() {
     let (mut master, replica) = (redis(), redis());
     if !master.client().run("INFO persistence").text().contains("rdb_saves:") {
@@ -127,6 +129,7 @@ async fn a_snapshot_that_is_older_than_the_masters_last_one_is_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in make test-full"]
 async fn a_snapshot_from_before_a_move_is_kept_only_if_the_group_has_lost_its_own_keys() {
     for is_flushed in [false, true] {
         let (mut master, replica, target) = (redis(), redis(), redis());

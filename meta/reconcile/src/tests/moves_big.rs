@@ -122,6 +122,7 @@ const WRITES: [&str; 21] = [
 
 // On one thread, so that keys are copied only between the writes, however busy the machine is.
 #[tokio::test]
+#[ignore = "runs in make test-full"]
 async fn large_keys_are_kept_equal_while_they_are_written_to() {
     let (from, to) = (redis(), redis());
     let fill = "for i = 1, 30000 do

@@ -87,6 +87,7 @@ async fn keys_of_every_kind_move_from_a_codis_server_to_a_current_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in make test-full"]
 async fn keys_move_there_and_back_between_servers_of_codis() {
     for password in [SECRET, ""].into_iter().take(sized(1, 2)) {
         let [from, to] = [(); 2].map(|()| CodisServer::start_with_password(password));

@@ -278,6 +278,7 @@ fn fill_with_noise(server: &Redis, megabytes: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in make test-full"]
 async fn a_copy_waits_for_a_replica_that_stalls_and_does_not_overflow_its_buffer() {
     let (from, to, replica) = (redis(), redis(), redis());
     fill_with_noise(&from, 80);

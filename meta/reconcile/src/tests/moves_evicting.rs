@@ -40,6 +40,7 @@ async fn the_eviction_of_the_mark_restarts_no_move_and_evicted_keys_are_counted(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in make test-full"]
 async fn a_flush_of_a_target_that_evicts_restarts_the_move() {
     // Valkey would free the memory later, and refuse copies meanwhile. That restarts a move too.
     let (copied, ..) = move_to_a_full_cache("FLUSHDB SYNC").await;

@@ -239,6 +239,7 @@ fn a_copy_of_a_proxy_that_is_not_shut_out_loses_writes() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn servers_that_obey_former_leaders_lose_writes_or_follow_the_wrong_master() {
     let is_harmed = |seed| {
         let ended = caught(|| Ok(run(seed, Broken::Orders)));

@@ -55,6 +55,7 @@ fn large() -> Cluster {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_large_state_has_a_snapshot_under_one_megabyte() {
     let cluster = large();
     let snapshot = cluster.state.snapshot();

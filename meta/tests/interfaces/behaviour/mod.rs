@@ -88,6 +88,7 @@ fn a_healthy_product_is_reported_as_before() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_dead_replica_is_reported_as_before() {
     check("dead-replica", (1, "0.1"), |stage| stage.replica.kill());
 }
@@ -106,6 +107,7 @@ fn a_replaced_master_is_reported_as_before() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_dead_group_is_reported_as_before() {
     check("dead-group", (1, "0.1"), |stage| {
         stage.replica.kill();
@@ -115,11 +117,13 @@ fn a_dead_group_is_reported_as_before() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_dead_server_without_a_replica_is_reported_as_before() {
     check("dead-single", (1, "0.1"), |stage| stage.single.kill());
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_master_that_hangs_in_a_script_is_reported_as_before() {
     check("busy-master", (1, "0.1"), |stage| {
         let mut client = stage.single.client();
@@ -129,6 +133,7 @@ fn a_master_that_hangs_in_a_script_is_reported_as_before() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_master_at_its_maxclients_is_reported_as_before() {
     check("full-master", (1, "0.1"), |stage| {
         let mut client = stage.single.client();
@@ -140,6 +145,7 @@ fn a_master_at_its_maxclients_is_reported_as_before() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn too_few_replicas_for_write_acks_are_reported_as_before() {
     check("write-acks", (1, "0.2"), |stage| {
         stage.cluster.admin.run("group write-acks --gid 1 --replicas 1");
@@ -148,6 +154,7 @@ fn too_few_replicas_for_write_acks_are_reported_as_before() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_paused_move_and_offline_slots_are_reported_as_before() {
     check("paused-move", (1, "0.1"), |stage| {
         stage.cluster.admin.run("config set migration_disabled=true");
@@ -157,6 +164,7 @@ fn a_paused_move_and_offline_slots_are_reported_as_before() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_finished_move_is_reported_as_before() {
     check("finished-move", (1, "0.1"), |stage| {
         stage.cluster.admin.run("slots migrate --beg 0 --end 9 --gid 2 --wait");
@@ -164,16 +172,19 @@ fn a_finished_move_is_reported_as_before() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_dead_proxy_is_reported_as_before() {
     check("dead-proxy", (1, "0.1"), |stage| stage.cluster.proxies[0].process_mut().kill());
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_dead_member_is_reported_as_before() {
     check("dead-member", (3, "0.1"), |stage| stage.cluster.group.members[2].kill());
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_group_without_a_leader_is_reported_as_before() {
     check("no-leader", (3, "0.1"), |stage| {
         stage.cluster.group.members[1..].iter_mut().for_each(codis_testbed::Member::kill);

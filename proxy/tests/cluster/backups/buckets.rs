@@ -18,6 +18,7 @@ fn start(members: usize) -> Option<(S3, Bed)> {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_continuous_backup_outlasts_a_store_that_hangs_and_wrong_credentials_are_refused() {
     let Some((s3, bed)) = start(3) else { return };
     let mut client = bed.proxies[0].client();
@@ -46,6 +47,7 @@ fn a_continuous_backup_outlasts_a_store_that_hangs_and_wrong_credentials_are_ref
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn backups_and_restores_outlast_errors_lost_replies_and_cut_downloads() {
     let Some((s3, bed)) = start(1) else { return };
     let mut client = bed.proxies[0].client();
@@ -76,6 +78,7 @@ fn backups_and_restores_outlast_errors_lost_replies_and_cut_downloads() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_bucket_that_takes_no_files_causes_no_snapshot_and_one_that_takes_no_snapshots_only_one() {
     let Some((s3, bed)) = start(1) else { return };
     let schedule = format!("backup schedule --to {URL} --continuous --every 1s");
@@ -96,6 +99,7 @@ fn a_bucket_that_takes_no_files_causes_no_snapshot_and_one_that_takes_no_snapsho
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_master_does_not_keep_the_writes_that_a_slow_bucket_cannot_take() {
     let Some((s3, bed)) = start(1) else { return };
     let mut client = bed.proxies[0].client();

@@ -195,6 +195,7 @@ fn after_a_flushall_the_list_names_the_time_that_restores_all_data() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_backup_leaves_old_copies_out_and_gives_a_new_product_its_keys_and_rules() {
     let (bed, store) = (Bed::start(1), Folder::new());
     let (url, mut client) = (store.url(), bed.proxies[0].client());
@@ -233,6 +234,7 @@ fn a_backup_leaves_old_copies_out_and_gives_a_new_product_its_keys_and_rules() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_restore_continues_an_earlier_one_and_overwrites_only_if_it_is_told_to() {
     let (bed, store) = (Bed::start(1), Folder::new());
     let (url, mut client) = (store.url(), bed.proxies[0].client());
@@ -338,6 +340,7 @@ fn a_scheduled_backup_that_is_gone_from_its_store_is_made_again() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_gap_in_the_writes_makes_a_new_snapshot_and_is_not_listed() {
     let (mut bed, store) = (Bed::start(1), Folder::new());
     let (url, mut client) = (store.url(), bed.proxies[0].client());
@@ -359,6 +362,7 @@ fn a_gap_in_the_writes_makes_a_new_snapshot_and_is_not_listed() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn the_list_shows_when_a_master_has_restarted_without_its_data() {
     let (mut bed, store) = (Bed::start(1), Folder::new());
     let (url, mut client) = (store.url(), bed.proxies[0].client());

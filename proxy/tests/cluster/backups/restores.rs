@@ -48,6 +48,7 @@ fn keys_that_the_moment_did_not_have_are_counted_and_deleted_only_with_exact() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn exact_keeps_the_keys_of_slots_that_were_offline_in_the_backup() {
     let (bed, store) = (Bed::start(1), Folder::new());
     let (url, mut client) = (store.url(), bed.proxies[0].client());
@@ -106,6 +107,7 @@ fn an_older_moment_is_restored_only_if_the_operator_chooses_it() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_product_of_newer_releases_gets_all_data() {
     let (bed, store) = (Bed::start(1), Folder::new());
     let (url, mut client) = (store.url(), bed.proxies[0].client());

@@ -45,6 +45,7 @@ fn no_backup_move_or_import_holds_up_a_server_that_shuts_down() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_snapshot_that_becomes_the_dump_of_its_server_is_compressed() {
     let (bed, store) = (Bed::start(1), Folder::new());
     let mut master = bed.servers[0][0].client();
@@ -62,6 +63,7 @@ fn a_snapshot_that_becomes_the_dump_of_its_server_is_compressed() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn replicas_make_the_snapshots_and_the_leader_commits_changes_meanwhile() {
     let (bed, store) = (Bed::start(3), Folder::new());
     let (url, mut client) = (store.url(), bed.proxies[0].client());
@@ -82,6 +84,7 @@ fn replicas_make_the_snapshots_and_the_leader_commits_changes_meanwhile() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_new_schedule_and_a_new_leader_continue_the_log_although_the_backlog_is_small() {
     let (mut bed, store) = (Bed::start(3), Folder::new());
     let (url, is_done) = (store.url(), AtomicBool::new(false));

@@ -50,6 +50,7 @@ fn a_damaged_file_is_named_nothing_is_restored_from_it_and_other_backups_still_w
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_full_store_fails_a_backup_and_only_delays_a_continuous_one() {
     let test = "backups::stores::a_full_store_fails_a_backup_and_only_delays_a_continuous_one";
     let Sandbox::Entered = Sandbox::enter(test) else { return };
@@ -72,6 +73,7 @@ fn a_full_store_fails_a_backup_and_only_delays_a_continuous_one() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_full_store_loses_its_expired_backups_and_causes_one_snapshot_at_most() {
     let test =
         "backups::stores::a_full_store_loses_its_expired_backups_and_causes_one_snapshot_at_most";
@@ -117,6 +119,7 @@ fn a_store_of_format_1_restores_each_of_its_moments() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_continuous_backup_whose_snapshot_is_deleted_begins_again() {
     let (bed, store) = (Bed::start(1), Folder::new());
     let (url, mut client) = (store.url(), bed.proxies[0].client());

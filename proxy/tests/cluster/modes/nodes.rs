@@ -370,6 +370,7 @@ fn a_flush_removes_the_keys_of_its_node_and_no_others_while_slots_move() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_leader_that_was_paused_and_its_successor_keep_the_nodes_and_their_order() {
     for members in [1, 3] {
         let (bed, mut nodes) = (Bed::of_members(members), Vec::new());

@@ -129,6 +129,7 @@ fn a_move_copies_the_effect_of_every_write() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn imports_from_a_server_and_from_its_file_copy_the_effect_of_every_write() {
     let bed = Bed::start(1);
     let args = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"].map(String::from).into();

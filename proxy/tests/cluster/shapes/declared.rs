@@ -74,6 +74,7 @@ fn a_proxy_that_starts_with_an_old_topology_cannot_write_to_a_freed_server() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn neither_can_a_proxy_that_was_removed_from_the_list() {
     write_with_an_old_topology(true);
 }
@@ -111,6 +112,7 @@ fn of_two_commands_at_once_none_loses_its_servers() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_group_whose_server_dies_before_it_has_slots_loses_nothing_and_can_be_removed() {
     let (cluster, old, mut new) = (start(1), Redis::start(), Redis::start());
     let admin = &cluster.admin;

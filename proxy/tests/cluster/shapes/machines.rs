@@ -60,6 +60,7 @@ fn a_new_machine_gets_no_whole_group_and_can_leave_again() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_dead_machine_is_given_up_with_fewer_groups() {
     let (cluster, mut servers) = created_with(1, servers_on(&[1, 3, 2, 3]));
     fill(&cluster);

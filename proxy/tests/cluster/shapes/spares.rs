@@ -39,6 +39,7 @@ fn after_a_failover_a_spare_makes_the_group_whole_and_the_old_master_becomes_a_s
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_server_that_returns_with_keys_of_its_own_keeps_them() {
     let (cluster, mut servers) = created(1, 2);
     let (admin, spare, stranger) = (&cluster.admin, Redis::start(), Redis::start());
@@ -81,6 +82,7 @@ fn nothing_is_replaced_while_servers_of_many_machines_are_down() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_spare_with_too_little_memory_is_not_used() {
     let (cluster, mut servers) = created(1, 2);
     let (admin, small) = (&cluster.admin, Redis::start());

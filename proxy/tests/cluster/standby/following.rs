@@ -59,6 +59,7 @@ fn a_standby_serves_the_primarys_data_scripts_and_users_and_refuses_writes() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_standby_follows_moves_new_rules_and_changing_groups() {
     let sites = Sites::following([1, 1]);
     let Sites { west, east, .. } = &sites;
@@ -93,6 +94,7 @@ fn a_standby_follows_moves_new_rules_and_changing_groups() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_server_that_has_skipped_a_command_stays_unfit_until_it_is_empty() {
     let mut sites = Sites::following([1, 1]);
     let Sites { west, east, .. } = &mut sites;
@@ -114,6 +116,7 @@ fn a_server_that_has_skipped_a_command_stays_unfit_until_it_is_empty() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_standby_needs_no_snapshot_after_failovers_and_new_leaders_at_both_sites() {
     let mut sites = Sites::following([3, 3]);
     let Sites { west, east, .. } = &mut sites;
@@ -149,6 +152,7 @@ fn a_standby_needs_no_snapshot_after_failovers_and_new_leaders_at_both_sites() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_standby_keeps_its_last_moment_until_it_has_copied_again() {
     let sites = Sites::following([1, 1]);
     let Sites { west, east, .. } = &sites;
@@ -187,6 +191,7 @@ fn a_standby_keeps_its_last_moment_until_it_has_copied_again() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_server_with_keys_of_unknown_origin_is_not_overwritten() {
     let sites = Sites::following([1, 1]);
     let (east, other) = (&sites.east, Redis::start());
@@ -201,6 +206,7 @@ fn a_server_with_keys_of_unknown_origin_is_not_overwritten() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_backlog_follows_the_servers_memory_and_is_restored_without_a_standby() {
     let sites = Sites::following([1, 1]);
     let backlog = |server: &Redis| {
@@ -216,6 +222,7 @@ fn a_backlog_follows_the_servers_memory_and_is_restored_without_a_standby() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_standby_keeps_the_keys_that_a_group_of_the_primary_has_lost() {
     let mut sites = Sites::following([1, 1]);
     let Sites { west, east, .. } = &mut sites;

@@ -29,6 +29,7 @@ fn await_text(admin: &Admin, text: &str) {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn servers_that_cannot_hold_the_primarys_data_are_refused() {
     let sites = Sites::start([1, 1]);
     let (east, follow) = (&sites.east, sites.follow_command(1));
@@ -46,6 +47,7 @@ fn servers_that_cannot_hold_the_primarys_data_are_refused() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn the_link_has_tls_and_a_password_of_its_own() {
     let authorities = [Authority::new(), Authority::new()];
     let site = |own: usize, password: &str, link: &str| {
@@ -76,6 +78,7 @@ fn the_link_has_tls_and_a_password_of_its_own() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_server_that_restarts_with_too_few_databases_is_named_before_it_skips_a_command() {
     let mut sites = Sites::following([1, 1]);
     let east = &mut sites.east;
@@ -86,6 +89,7 @@ fn a_server_that_restarts_with_too_few_databases_is_named_before_it_skips_a_comm
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn an_older_release_cannot_become_a_standby_and_is_named_after_a_switchover() {
     let releases = ["redis-7.0", "redis-8.8"].map(|it| release_for("a standby", it));
     let [Some(_), Some(_)] = releases else { return };
@@ -105,6 +109,7 @@ fn an_older_release_cannot_become_a_standby_and_is_named_after_a_switchover() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn servers_that_replicate_only_over_tls_follow_their_leader_by_its_name() {
     let authority = Authority::new();
     let (Identity { certificate, key }, ca) = (authority.sign("site"), authority.ca());
@@ -132,6 +137,7 @@ fn servers_that_replicate_only_over_tls_follow_their_leader_by_its_name() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_server_that_cannot_connect_to_its_leader_is_named_and_not_promoted() {
     let authority = Authority::new();
     let (Identity { certificate, key }, ca) = (authority.sign("server"), authority.ca());
@@ -150,6 +156,7 @@ fn a_server_that_cannot_connect_to_its_leader_is_named_and_not_promoted() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_lone_master_that_restarts_empty_does_not_empty_its_standby() {
     let mut servers = [Redis::start(), Redis::start()];
     let [west, east] =
@@ -167,6 +174,7 @@ fn a_lone_master_that_restarts_empty_does_not_empty_its_standby() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn the_server_for_reads_can_leave_its_group_also_without_the_primary() {
     let [first, reader, other] = [(); 3].map(|()| Redis::start());
     let [mut west, mut east] =
@@ -186,6 +194,7 @@ fn the_server_for_reads_can_leave_its_group_also_without_the_primary() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_full_disk_holds_a_standby_at_its_moment_until_there_is_room() {
     let test = "standby::machines::a_full_disk_holds_a_standby_at_its_moment_until_there_is_room";
     let Sandbox::Entered = Sandbox::enter(test) else { return };

@@ -71,6 +71,7 @@ fn a_switchover_and_the_way_back_lose_no_write_and_need_no_snapshot() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_switchover_is_rolled_back_if_a_proxy_of_the_primary_hangs() {
     let mut sites = Sites::following([1, 1]);
     sites.west.proxies.push(codis_testbed::Proxy::start(&sites.west.proxy_options().shards(1)));
@@ -87,6 +88,7 @@ fn a_switchover_is_rolled_back_if_a_proxy_of_the_primary_hangs() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_former_leader_completes_the_moment_from_its_journal_without_the_primary() {
     let mut sites = Sites::following([1, 3]);
     // These servers take nothing more, because their leader reads the same stream.
@@ -113,6 +115,7 @@ fn a_former_leader_completes_the_moment_from_its_journal_without_the_primary() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_standby_that_has_lost_a_group_is_promoted_only_on_request() {
     let mut sites = Sites::following([1, 1]);
     client(&sites.west).call(&["MSET", &key_of(1), "a", &key_of(999), "b"]);
@@ -131,6 +134,7 @@ fn a_standby_that_has_lost_a_group_is_promoted_only_on_request() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_partial_promotion_takes_the_server_with_data_and_not_an_empty_one() {
     let mut sites = Sites::following([1, 1]);
     client(&sites.west).call(&["MSET", &key_of(1), "a", &key_of(999), "b"]);
@@ -173,6 +177,7 @@ fn the_drill_of_the_manual_leaves_the_roles_as_they_were() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_standby_that_the_primary_cannot_call_does_not_follow_and_does_not_take_over() {
     let sites = Sites::start([1, 1]);
     let (east, way_back) = (&sites.east, &sites.relays[1][0]);
@@ -188,6 +193,7 @@ fn a_standby_that_the_primary_cannot_call_does_not_follow_and_does_not_take_over
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_restored_metadata_group_has_the_role_that_its_servers_show() {
     let mut sites = Sites::following([1, 1]);
     let folder = tempfile::TempDir::new().expect("a temporary folder can be made");

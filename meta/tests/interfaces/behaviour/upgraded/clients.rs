@@ -67,6 +67,7 @@ fn a_request_for_a_hung_server_ends_as_before() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn a_replica_outside_its_group_counts_for_write_acks_as_before() {
     check("outside-replica", Promise::OwnRelease, |trial| {
         let mut servers = [""; 3].map(server);

@@ -48,6 +48,7 @@ fn harmless_commands_work_and_a_total_loss_fails_the_check_in_every_product() {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn commands_that_delete_data_need_consent_as_before() {
     check("deleting-commands", Promise::OwnRelease, |trial| {
         let servers = ["--maxmemory 8mb --maxmemory-policy allkeys-lru", ""].map(server);

@@ -227,6 +227,7 @@ fn a_key_whose_reads_are_not_cached_is_given_up_for_a_while_and_shown_with_its_r
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn keys_become_hot_once_their_server_was_upgraded() {
     let mut rig = Rig::new(with_cache());
     rig.old = vec!["a:1"];

@@ -65,7 +65,7 @@ fn instructions_of(test: &str) -> Vec<u64> {
         .arg(format!("--dump-after={function}"))
         .arg(format!("--callgrind-out-file={}", directory.path().join("counts").display()))
         .arg(std::env::current_exe().expect("this program"))
-        .args(["--exact", test])
+        .args(["--include-ignored", "--exact", test])
         .env(COUNTED, "yes")
         .output()
         .expect("valgrind is installed, as `make test-full` does");
@@ -80,6 +80,7 @@ fn instructions_of(test: &str) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "runs in make test-full"]
 fn ten_times_as_many_arguments_or_queued_requests_cost_about_ten_times_as_much() {
     let pair = |number| format!("{} v", key(number));
     let score = |number| format!("{number} m{number}");
