@@ -17,13 +17,15 @@ use tokio::time::sleep;
 
 use super::{Libraries, LibraryError, swap};
 
-/// The time between two rounds. The masters are read when their numbers in INFO change, and then
-/// until two rounds find the same code.
+/// The time between two rounds. A round reads the masters if their numbers in INFO have changed.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// New code need not change these numbers, so all masters are read after this many rounds.
 const ROUNDS_WHILE_EQUAL: u32 = 60;
 const ROUNDS_WHILE_DIFFERENT: u32 = 5;
+
+/// How many libraries `status` names.
+const SHOWN_MAX: usize = 5;
 
 /// The digests of the clients' code on a master, by library.
 type Digests = BTreeMap<String, [u8; 32]>;
@@ -34,17 +36,35 @@ fn masters_with_slots(data: &pb::State) -> Vec<(u32, String)> {
     groups.filter_map(|group| Some((group.id, group.servers.first()?.address.clone()))).collect()
 }
 
-/// Names the first library that differs, and counts all of them.
-fn difference(groups: &BTreeMap<u32, Digests>) -> Option<Problem> {
-    let (group, own) = groups.first_key_value()?;
-    let names: BTreeSet<&String> = groups.values().flat_map(BTreeMap::keys).collect();
-    let mut differing = names.into_iter().filter_map(|library| {
-        let (other, _) = groups.iter().find(|(_, all)| all.get(library) != own.get(library))?;
-        Some((library, other))
-    });
-    let (library, other) = differing.next()?;
-    let count = differing.count() + 1;
-    Some(problem!(LibraryDiffers { library, group: *group, other, count }))
+/// Two groups, each with its digest of a library.
+type Mismatch<'a> = [(u32, Option<&'a [u8; 32]>); 2];
+
+fn mismatch<'a>(groups: &'a BTreeMap<u32, Digests>, library: &str) -> Option<Mismatch<'a>> {
+    let mut digests = groups.iter().map(|(group, all)| (*group, all.get(library)));
+    let first = digests.next()?;
+    Some([first, digests.find(|other| other.1 != first.1)?])
+}
+
+/// The libraries that differ, and the number of rounds until the next comparison. A client's change
+/// reaches the masters one after another, so a mismatch counts only if it is `known` already.
+fn judge(found: &BTreeMap<u32, Digests>, known: &BTreeMap<u32, Digests>) -> (Vec<Problem>, u32) {
+    let names: BTreeSet<&String> = found.values().flat_map(BTreeMap::keys).collect();
+    let (mut lasting, mut rounds) = (Vec::new(), ROUNDS_WHILE_EQUAL);
+    for library in names {
+        let Some(pair) = mismatch(found, library) else { continue };
+        if mismatch(known, library) == Some(pair) {
+            lasting.push((library, pair[0].0, pair[1].0));
+            rounds = rounds.min(ROUNDS_WHILE_DIFFERENT);
+        } else {
+            rounds = 0;
+        }
+    }
+    let count = lasting.len();
+    let problems = lasting
+        .into_iter()
+        .take(SHOWN_MAX)
+        .map(|(library, group, other)| problem!(LibraryDiffers { library, group, other, count }));
+    (problems.collect(), rounds)
 }
 
 impl Libraries {
@@ -59,13 +79,13 @@ impl Libraries {
                     rounds_left -= 1;
                 } else {
                     let found = self.read_all(&counts, &known).await;
-                    // A client's change reaches the masters one after another.
-                    rounds_left = if found == known { self.publish(difference(&found)) } else { 0 };
-                    (known, last_counts) = (found, counts);
+                    let (problems, rounds) = judge(&found, &known);
+                    self.publish(problems);
+                    (known, last_counts, rounds_left) = (found, counts, rounds);
                 }
                 sleep(INTERVAL).await;
             }
-            self.publish(None);
+            self.publish(Vec::new());
         }
     }
 
@@ -116,13 +136,30 @@ impl Libraries {
         Ok(digests)
     }
 
-    /// Returns the number of rounds until the next comparison.
-    fn publish(&self, difference: Option<Problem>) -> u32 {
-        let before = std::mem::replace(&mut *self.difference.lock(), difference.clone());
-        let Some(problem) = &difference else { return ROUNDS_WHILE_EQUAL };
-        if before != difference {
+    fn publish(&self, problems: Vec<Problem>) {
+        let mut published = self.differences.lock();
+        for problem in problems.iter().filter(|problem| !published.contains(problem)) {
             tracing::warn!("{}", problem.text);
         }
-        ROUNDS_WHILE_DIFFERENT
+        *published = problems;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_library_that_keeps_changing_is_not_named_and_hides_no_other() {
+        let [known, found] = [1, 2].map(|version: u8| {
+            let master = |own: &str, version: u8| {
+                Digests::from([("busy".to_owned(), [version; 32]), (own.to_owned(), [0; 32])])
+            };
+            BTreeMap::from([(1, master("old", version)), (2, master("renamed", version + 1))])
+        });
+        let (problems, rounds) = judge(&found, &known);
+        let named =
+            Vec::from_iter(problems.iter().map(|problem| &problem.arguments["library"][..]));
+        assert_eq!((named, rounds), (vec!["old", "renamed"], 0));
     }
 }

@@ -79,7 +79,7 @@ pub(super) struct Libraries {
     product: Arc<dyn Product>,
     /// By group.
     examined: Mutex<BTreeMap<u32, Examined>>,
-    difference: Mutex<Option<Problem>>,
+    differences: Mutex<Vec<Problem>>,
 }
 
 /// The master of each group whose functions need checks, and may get them now.
@@ -109,16 +109,16 @@ impl Libraries {
             servers: Arc::clone(servers),
             product: Arc::clone(product),
             examined: Mutex::default(),
-            difference: Mutex::default(),
+            differences: Mutex::default(),
         });
         tasks.spawn(Arc::clone(&libraries).run());
         tasks.spawn(Arc::clone(&libraries).compare());
         libraries
     }
 
-    /// Names a library that was not the same on all masters when they were last compared.
-    pub(super) fn difference(&self) -> Option<Problem> {
-        self.difference.lock().clone()
+    /// The libraries that were not the same on all masters when they were last compared.
+    pub(super) fn differences(&self) -> Vec<Problem> {
+        self.differences.lock().clone()
     }
 
     /// Whether a proxy's report is of a function that has got its checks since, or is about to.
