@@ -95,7 +95,8 @@ scenario() {
         export FORMER_PROGRAMS FORMER_CHART=$FORMER_PROGRAMS/../../packaging/helm/codis
     fi
     mkdir "$scratch/$1"
-    if ! env -C "$scratch/$1" timeout --signal=KILL 900 "${isolated[@]}" \
+    # Without --foreground, it would leave the process group, and outlive an interrupted run.
+    if ! env -C "$scratch/$1" timeout --foreground --signal=KILL 900 "${isolated[@]}" \
         "$tools/bin/python" -B "$PWD/packaging/tests/scenarios.py" "$1" \
         </dev/null >"$scratch/$1.out" 2>&1; then
         tail -v -n 15 "$scratch/$1"/*.log >&2 || true
