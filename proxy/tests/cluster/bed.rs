@@ -15,6 +15,9 @@ use std::sync::LazyLock;
 
 pub const PROXY: &str = env!("CARGO_BIN_EXE_codis-proxy");
 
+/// How many shards a proxy has at most.
+pub const SHARDS: usize = 2;
+
 /// The slots of group 1 and of group 2: half of all for each.
 pub const HALVES: [RangeInclusive<u32>; 2] = [0..=511, 512..=1023];
 
@@ -70,7 +73,7 @@ impl Bed {
 
     /// The same with these members, and with this program as codis-admin.
     pub fn start_with(founders: Vec<MemberOptions>, admin: &Path, password: &'static str) -> Self {
-        Self::start_shards(founders, admin, password, &[2, sized(1, 2)])
+        Self::start_shards(founders, admin, password, &[SHARDS, sized(1, SHARDS)])
     }
 
     /// Starts one member, and two groups with all slots.
@@ -124,7 +127,8 @@ impl Bed {
 
     /// A proxy with two shards that follows the group.
     pub fn proxy_options(&self) -> ProxyOptions {
-        ProxyOptions::following(Path::new(PROXY), &self.group.addresses()).shards(cores().min(2))
+        ProxyOptions::following(Path::new(PROXY), &self.group.addresses())
+            .shards(cores().min(SHARDS))
     }
 
     /// Adds each group's second server, makes it a replica, and waits until the groups are guarded.

@@ -5,7 +5,8 @@ mod nodes;
 mod original_cluster;
 mod original_sentinel;
 
-use crate::bed::Bed;
+use crate::bed::{Bed, SHARDS};
+use codis_dataplane::clients::shard_of;
 use codis_dataplane::cluster_slots::Share;
 use codis_testbed::{Client, Orphan, Proxy, ProxyOptions, Value, eventually, free_port};
 
@@ -26,9 +27,27 @@ fn connect(port: u16) -> Client {
     Client::connect(("127.0.0.1", port))
 }
 
-/// The ports in CLUSTER SLOTS.
+/// At least one connection to each shard of a proxy. A new one goes to the shard that has the
+/// fewest, so several in a row may go to the same.
+fn connect_to_all_shards(port: u16) -> Vec<Client> {
+    let (mut clients, mut reached) = (Vec::new(), [false; SHARDS]);
+    while reached.contains(&false) {
+        let mut client = connect(port);
+        reached[shard_of(client.run("CLIENT ID").integer() as u64, SHARDS)] = true;
+        clients.push(client);
+    }
+    clients
+}
+
+/// The ports in CLUSTER SLOTS, once all shards show the same. Each takes a new view by itself.
 fn masters(port: u16) -> Vec<u16> {
-    listed(connect(port))
+    let mut lists = Vec::new();
+    eventually("its shards show the same nodes", || {
+        lists = connect_to_all_shards(port).into_iter().map(listed).collect();
+        lists.dedup();
+        lists.len() == 1
+    });
+    lists.remove(0)
 }
 
 fn listed(mut client: Client) -> Vec<u16> {
@@ -38,10 +57,7 @@ fn listed(mut client: Client) -> Vec<u16> {
 
 fn await_masters(nodes: &[Node]) {
     let ports: Vec<u16> = nodes.iter().map(|node| node.cluster).collect();
-    // Two connections in a row go to different shards.
-    let agrees =
-        |port: &u16| [connect(*port), connect(*port)].into_iter().all(|it| listed(it) == ports);
-    eventually("all show the same nodes", || ports.iter().all(agrees));
+    eventually("all show the same nodes", || ports.iter().all(|port| masters(*port) == ports));
 }
 
 /// Whether the table of differences has a row about this.

@@ -1,6 +1,8 @@
 //! Sends the same requests to a real Redis Cluster and to proxies, while nodes join and leave.
 
-use super::{LONG_DRAIN, Node, connect, is_in_table, join, leave, owner, scan, start};
+use super::{
+    LONG_DRAIN, Node, connect, connect_to_all_shards, is_in_table, join, leave, owner, scan, start,
+};
 use codis_dataplane::cluster_slots::Share;
 use codis_testbed::{Client, Redis, RedisOptions, Value, eventually, free_port, sized};
 
@@ -262,7 +264,9 @@ fn compare(original: &Original, nodes: &[Node], stage: u64) {
         let key = (0..).map(|it| format!("{it}")).find(|key| owner(key, nodes.len()) != place);
         let line = format!("GET {}", key.expect("there is one"));
         let redirects = |mut client: Client| client.run(&line).error().is_some();
-        eventually("it redirects", || [node.cluster; 2].map(connect).into_iter().all(redirects));
+        eventually("it redirects", || {
+            connect_to_all_shards(node.cluster).into_iter().all(redirects)
+        });
     }
     let [theirs, ours] =
         [original.ports(), ports(nodes)].map(|ports| Routed::new(ports).run(stage));
