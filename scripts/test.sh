@@ -14,7 +14,7 @@ usage() {
     exit 2
 }
 
-size=${1:-} pattern=${T:-} again=${AGAIN:-}
+size=${1:-} pattern=${T:-} again=${AGAIN:-} only_builds=
 case $size in
 small) known=(main epoll redis-8.8 valkey-9.1) ;;
 full) known=(main epoll redis-8.8 valkey-9.1 simulations instructions) ;;
@@ -84,6 +84,10 @@ run() {
     targets=$(python3 -B scripts/runner/targets.py "$pattern" "${2:-}")
     [ -n "$targets" ] || return 0
     read -ra chosen <<<"--locked --profile $1 $targets ${*:3}"
+    if [ -n "$only_builds" ]; then
+        "$nextest" nextest run --no-run "${chosen[@]}"
+        return
+    fi
     [ "$size" = small ] || chosen+=(--run-ignored all)
     folder=$(reports)
     if [ -z "$pattern" ] && [ -n "$(ls "$folder")" ]; then
@@ -141,7 +145,20 @@ if [ "$size" = small ] || [[ $again = 1 && -z $pattern ]]; then
 fi
 trap 'reports >/dev/null; exit 130' INT
 declare -A running
+if [[ -z $pattern && ${parts[*]} == *main*simulations* ]]; then
+    # Their time is virtual, so they can use what the other tests leave of the cores. They are built
+    # first, because a starved build would keep cargo's lock for long.
+    only_builds=1 run full
+    only_builds=1 run full-simulations codis-simulation "${optimised[@]}"
+    part=simulations
+    {
+        renice -n 19 -p $BASHPID >/dev/null
+        run_part
+    } >"$outputs/$part" 2>&1 &
+    running[$part]=$!
+fi
 for part in "${parts[@]}"; do
+    [ -z "${running[$part]:-}" ] || continue
     if [ "$size" = full ] || [ "$part" = main ] || [ ${#parts[@]} = 1 ]; then
         run_part
     else
