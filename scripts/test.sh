@@ -26,6 +26,7 @@ parts=("${known[@]}")
 [ -z "${PART:-}" ] || read -ra parts <<<"$PART"
 for part in "${parts[@]}"; do
     [[ " ${known[*]} " == *" $part "* ]] || usage "there is no part '$part', only: ${known[*]}"
+    [[ -z $pattern || $part != instructions ]] || usage "the part '$part' has no tests: remove T"
 done
 # Some tests run make.
 unset T PART AGAIN MAKEFLAGS MFLAGS MAKELEVEL
@@ -91,10 +92,10 @@ run() {
     [ "$size" = small ] || chosen+=(--run-ignored all)
     folder=$(reports)
     if [ -z "$pattern" ] && [ -n "$(ls "$folder")" ]; then
-        "$nextest" nextest list --message-format json "${chosen[@]}" >"$outputs/listed"
+        "$nextest" nextest list --message-format json "${chosen[@]}" >"$outputs/$part.listed"
         python3 -B scripts/runner/resume.py remaining "$folder" "$results/$part.earlier" \
-            <"$outputs/listed" >"$outputs/remaining"
-        mapfile -t remaining <"$outputs/remaining"
+            <"$outputs/$part.listed" >"$outputs/$part.remaining"
+        mapfile -t remaining <"$outputs/$part.remaining"
         [ ${#remaining[@]} -gt 0 ] || return 0
     fi
     store=$folder/$(date +%s%N)
@@ -143,7 +144,7 @@ run_part() {
 if [ "$size" = small ] || [[ $again = 1 && -z $pattern ]]; then
     rm -rf "${parts[@]/#/target/nextest/$size/}"
 fi
-trap 'reports >/dev/null; exit 130' INT
+trap 'wait; reports >/dev/null; exit 130' INT
 declare -A running
 if [[ -z $pattern && ${parts[*]} == *main*simulations* ]]; then
     # Their time is virtual, so they can use what the other tests leave of the cores. They are built
