@@ -60,7 +60,7 @@ class Report:
         lines = sorted(set(self.skips) - lacking)
         if lacking:
             lines.append(
-                f"NOT TESTED: {len(lacking)} checks lack servers from conda-forge"
+                f"NOT TESTED: {len(lacking)} of the tests and parts, for lack of servers"
                 f"{LACKS_SERVER}, which needs micromamba"
             )
         return lines
@@ -110,7 +110,8 @@ def main(size: str, folder: Path, is_ci: bool) -> int:
         return 1
     if not report.passed + report.passed_earlier and not report.failures:
         hint = "" if size == "full" else "; some tests run only in `make test-full`"
-        print(f"error: no test has run: check T and PART{hint}")
+        cure = "install what is missing" if report.untested else f"check T and PART{hint}"
+        print(f"error: no test has run: {cure}")
         return 1
     return 1 if report.failures else 0
 

@@ -41,7 +41,7 @@ class Verdicts(unittest.TestCase):
 
     def test_what_the_machine_lacks_is_listed_and_fails_only_in_ci(self):
         skip = "<system-err>NOT TESTED: redis-8.8</system-err>"
-        for run, line in [((skip,), "redis-8.8"), (("", ["redis-8.8.missing"]), "1 checks lack")]:
+        for run, line in [((skip,), "redis-8.8"), (("", ["redis-8.8.missing"]), "1 of the test")]:
             for is_ci in [False, True]:
                 code, said = judged(*run, is_ci=is_ci)
                 self.assertEqual(code, int(is_ci))
@@ -50,7 +50,7 @@ class Verdicts(unittest.TestCase):
     def test_all_that_lacks_a_server_shares_one_line(self):
         skip = f"<system-err>NOT TESTED: moves{report.LACKS_SERVER}</system-err>"
         _, said = judged(skip, ["redis-8.8.missing", "valkey-9.1.missing"], is_ci=False)
-        self.assertRegex(said, r"\ANOT TESTED: 3 checks .*micromamba\n1 passed.* 3 skips\n\Z")
+        self.assertRegex(said, r"\ANOT TESTED: 3 of the .*micromamba\n1 passed.* 3 skips\n\Z")
 
     def test_a_feature_that_the_server_lacks_is_only_listed(self):
         code, said = judged("<system-err>NOT APPLICABLE: no functions</system-err>")
