@@ -130,17 +130,12 @@ fn is_before(seen: &Observation, release: (u32, u32)) -> bool {
 /// The settings that turn a protection off, each with whether it does.
 fn of_settings(state: &pb::State) -> [(Problem, bool); 4] {
     let is_zero = |setting| settings::number(state, setting) == 0;
-    let has_rate = |it: pb::UserLimits| it.requests_per_second > 0 || it.bytes_per_second > 0;
-    let limited = state.users.iter().filter(|(_, user)| user.limits.is_some_and(has_rate));
-    let mut users = Vec::from_iter(limited.map(|(name, _)| name.as_str()));
-    if users.len() > NAMED_MAX {
-        users.splice(NAMED_MAX.., ["..."]);
-    }
     [
         (problem!(FailoverOff {}), is_zero(Setting::FailoverAfter) && state.sentinels.is_empty()),
         (problem!(LagUnlimited {}), is_zero(Setting::FailoverMaxLag)),
         (problem!(DurabilityOff {}), settings::text(state, Setting::MigrationDurability) == "none"),
-        (problem!(LimitsDropRequests { users: users.join(", ") }), !users.is_empty()),
+        // Scripts for release 0.5 acknowledge it.
+        (problem!(LimitsDropRequests { users: "" }), false),
     ]
 }
 

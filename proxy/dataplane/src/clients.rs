@@ -55,11 +55,11 @@ cut_reasons! {
     Tls: "tls",
     /// A load balancer in `proxy_protocol_from` sent no valid header.
     ProxyProtocol: "proxy_protocol",
-    /// The client left while it waited for a slow server, or for its user's limits.
+    /// The client left while a read waited for a slow server.
     GaveUp: "gave_up",
-    /// The proxy was nearly full, and this client had waited longest for a slow server.
+    /// The proxy was nearly full, and this client only waited for replies of a slow server.
     Crowded: "crowded",
-    /// It listened to keyspace notifications on the cluster port, and would now miss some.
+    /// It was subscribed on the cluster port, and would now miss messages or get them twice.
     NodesChanged: "nodes_changed",
 }
 

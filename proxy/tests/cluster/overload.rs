@@ -1,7 +1,7 @@
 //! Servers that are slow, but alive.
 
 use crate::bed::{Bed, key_of};
-use codis_testbed::{Value, encode, eventually};
+use codis_testbed::{Proxy, Value, converges, encode, eventually};
 use std::time::Duration;
 
 #[test]
@@ -47,4 +47,29 @@ fn status_and_metrics_name_an_overloaded_server_with_its_commands_and_clients() 
         parts.iter().all(|part| metrics.contains(part))
     });
     assert!(proxy.client().call(&["GET", &key]).is_null(), "other clients get their turn");
+}
+
+#[test]
+fn clients_that_write_to_a_stalled_server_and_close_lose_nothing_and_take_no_place() {
+    let (bed, key) = (Bed::without_proxies(), key_of(1));
+    for (round, io) in (1..).zip(["auto", "epoll"]) {
+        let options = bed.proxy_options().shards(1).set("proxy_max_clients = 4");
+        let proxy = Proxy::start(&options.set(&format!("io = \"{io}\"")));
+        eventually("the proxy serves", || proxy.admin("/healthz").status == 200);
+        let (mut watcher, server) = (proxy.client(), bed.servers[0][0].process());
+        assert_eq!(watcher.call(&["GET", &key]).error(), None);
+        server.freeze();
+        for number in 0..20 {
+            let mut writer = proxy.client();
+            assert_eq!(writer.run("PING").error(), None, "client {number} is admitted");
+            writer.send([encode(&["PING"]), encode(&["INCR", &key]).repeat(200)].concat());
+            // A client that closes with an unread reply resets its connection.
+            if number % 2 == 0 {
+                writer.read();
+            }
+        }
+        server.thaw();
+        let all = Value::bulk((round * 4000).to_string());
+        converges("all writes have run", || watcher.call(&["GET", &key]) == all);
+    }
 }

@@ -22,14 +22,28 @@ const FIELDS: u64 = 8;
 /// For so many topologies, a new process has the tag of its predecessor.
 const TWIN_EPOCHS: u64 = 24;
 
+/// Proxies try to connect within this time.
+const NOTICED_US: u64 = 40_000;
+
 #[derive(Default)]
 struct Master {
     address: String,
     run: u64,
     is_down: bool,
+    /// When it has last died or started.
+    changed_us: u64,
+    /// It has restarted behind a host name, so proxies wait for a topology that names it.
+    is_unnamed: bool,
     is_locked: bool,
     /// What the topology says.
     tenure: Tenure,
+}
+
+impl Master {
+    /// Whether proxies may not know yet that it is down, or that it is back.
+    fn is_in_doubt(&self, now_us: u64) -> bool {
+        self.is_unnamed || now_us <= self.changed_us + NOTICED_US
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -77,10 +91,17 @@ struct World {
     /// The key of each write that no replica has.
     unreplicated: BTreeMap<u64, usize>,
     lost: BTreeSet<u64>,
-    /// Writes whose client has left while they were held.
+    /// Writes whose client has left while their master was down.
     abandoned: BTreeSet<u64>,
-    /// Confirmed waits, failed waits, whole walks.
-    counts: [u64; 3],
+    /// Those whose client has left during a planned change. Each has its proxy, its key, and the
+    /// number of the last write that is no retry.
+    owed: BTreeMap<u64, (usize, usize, u64)>,
+    /// The proxy whose turn it is.
+    proxy: usize,
+    /// Writes are held for a backup until this time.
+    cut_us: u64,
+    /// Confirmed waits, failed waits, whole walks, writes that have run after their client.
+    counts: [u64; 4],
 }
 
 fn bulk(text: &str) -> String {
@@ -101,6 +122,7 @@ impl World {
         let run = runs.find(|run| !is_twin || tag(*run) == tag(old)).expect("a run");
         let master = &mut self.masters[group];
         (master.run, master.is_down, master.is_locked) = (run, false, false);
+        master.changed_us = self.now_us;
         if at_new_address {
             // A process behind a host name is used only when a topology names it.
             master.address =
@@ -110,6 +132,9 @@ impl World {
 
     fn publish(&mut self) {
         self.epoch += 1;
+        for master in self.masters.iter_mut().filter(|master| master.is_unnamed) {
+            (master.is_unnamed, master.changed_us) = (false, self.now_us);
+        }
         let state = |group: usize| SlotState::Stable(GroupIndex(group as u16));
         let of = |group: usize| Slot { state: state(group), locked: self.masters[group].is_locked };
         let mut slots = vec![of(0); SLOT_COUNT];
@@ -138,7 +163,10 @@ impl World {
 
     fn is_held(&self, key: usize) -> bool {
         let master = &self.masters[self.owners[key]];
-        master.is_down || master.is_locked || key == 2 && self.is_moving
+        master.is_down
+            || master.is_locked
+            || key == 2 && self.is_moving
+            || self.now_us < self.cut_us
     }
 
     /// Takes one step of a change of a group's master, or of the move.
@@ -150,6 +178,7 @@ impl World {
             self.new_process(group, fails_over);
             if !fails_over {
                 // Proxies find a restarted master before a topology names it.
+                self.masters[group].is_unnamed = self.has_names;
                 return;
             }
             self.masters[group].tenure.failover_epoch = Some(self.epoch);
@@ -157,6 +186,9 @@ impl World {
             self.new_process(group, true);
         } else if self.is_moving {
             (self.is_moving, self.owners[2]) = (false, 1 - self.owners[2]);
+            let target = &self.masters[self.owners[2]];
+            let may_be_down = target.is_down || target.is_in_doubt(self.now_us);
+            self.owed.retain(|_, (_, key, _)| *key != 2 || !may_be_down);
         } else {
             match self.rng.u8(..3) {
                 0 if may_die => return self.kill(group),
@@ -168,7 +200,8 @@ impl World {
     }
 
     fn kill(&mut self, group: usize) {
-        self.masters[group].is_down = true;
+        (self.masters[group].is_down, self.masters[group].changed_us) = (true, self.now_us);
+        self.owed.retain(|_, (_, key, _)| self.owners[*key] != group);
         let (owners, address) = (self.owners, &self.masters[group].address);
         let lost = self.unreplicated.extract_if(.., |_, key| owners[*key] == group);
         self.lost.extend(lost.map(|(write, _)| write));
@@ -191,8 +224,12 @@ impl World {
             ["SET", key, number] => {
                 let number = number.parse().expect("a number");
                 assert!(!self.abandoned.contains(&number), "write {number} runs after its client");
-                self.unreplicated
-                    .insert(number, KEYS.iter().position(|it| it == key).expect("a key"));
+                let key = KEYS.iter().position(|it| it == key).expect("a key");
+                self.counts[3] += u64::from(self.owed.remove(&number).is_some());
+                let is_overtaken =
+                    |it: &(_, _, _)| (it.0, it.1) == (self.proxy, key) && it.2 < number;
+                assert!(!self.owed.values().any(is_overtaken), "write {number} overtakes another");
+                self.unreplicated.insert(number, key);
                 "+OK\r\n".into()
             }
             ["WAIT", ..] => {
@@ -238,6 +275,7 @@ impl World {
 
     /// Runs a proxy until nothing is left to do.
     fn turn(&mut self, proxy: usize) {
+        self.proxy = proxy;
         self.proxies[proxy].set_now(self.now_us);
         self.proxies[proxy].on_tick();
         loop {
@@ -286,11 +324,21 @@ impl World {
         let Client { proxy, session, asked, .. } = self.clients[index];
         let (asked, line) = match (asked, self.rng.u8(..6)) {
             (Some(Asked::Set(key, number, true)), 0 | 1) if self.is_held(key) => {
-                self.abandoned.insert(number);
+                let master = &self.masters[self.owners[key]];
+                if master.is_in_doubt(self.now_us) {
+                    // The write may or may not run.
+                } else if !master.is_down {
+                    self.owed.insert(number, (proxy, key, self.numbers));
+                } else {
+                    self.abandoned.insert(number);
+                }
+                self.proxies[proxy].on_client_deaf(session);
                 self.proxies[proxy].on_client_eof(session);
                 self.clients.swap_remove(index);
                 self.turn(proxy);
-                assert!(!self.proxies[proxy].has_session(session), "a client that left is kept");
+                let live = self.clients.iter().filter(|client| client.proxy == proxy).count();
+                let counted = self.proxies[proxy].sessions() - self.proxies[proxy].departed();
+                assert_eq!(counted, live, "a client that has left takes a place");
                 return self.connect();
             }
             (Some(_), _) => return,
@@ -360,7 +408,7 @@ impl World {
 }
 
 /// Masters die only with odd seeds, so that planned changes are also checked alone.
-fn run(seed: u64) -> [u64; 4] {
+fn run(seed: u64) -> [u64; 5] {
     let mut settings = Settings::new(&ProxyConfig::default(), "token");
     (settings.ping_us, settings.ping_timeout_us, settings.reconnect_us_max) = (0, None, 20_000);
     settings.failover_wait_us = 600_000_000;
@@ -380,17 +428,32 @@ fn run(seed: u64) -> [u64; 4] {
         (0..world.clients.len()).for_each(|client| world.hear(client));
         match world.rng.usize(..12) {
             0 => world.change(seed % 2 == 1),
+            1 if world.rng.u8(..4) == 0 => {
+                world.cut_us = world.now_us + 200_000;
+                world.proxies.iter_mut().for_each(|proxy| proxy.hold_writes(1, 200_000));
+            }
             client => world.act(client % world.clients.len()),
         }
     }
-    let [confirmed, failed, walks] = world.counts;
-    [confirmed, failed, walks, world.abandoned.len() as u64]
+    for _ in 0..1000 {
+        if world.owed.is_empty() {
+            break;
+        }
+        world.change(false);
+        world.now_us += 50_000;
+        (0..2).for_each(|proxy| world.turn(proxy));
+    }
+    assert!(world.owed.is_empty(), "these writes have ended with their clients: {:?}", world.owed);
+    let [confirmed, failed, walks, late] = world.counts;
+    [confirmed, failed, walks, late, world.abandoned.len() as u64]
 }
 
 #[test]
 fn waits_walks_and_held_writes_stay_true_while_servers_change() {
     let seeds = Seeds { few: 6, all: 1000 };
     let (count, totals) = seeds.run(seeds.all, |seed| caught(|| Ok(run(seed))));
-    println!("{count} seeds; confirmed and failed waits, walks, abandoned writes: {totals:?}");
+    println!(
+        "{count} seeds; confirmed and failed waits, walks, late and dropped writes: {totals:?}"
+    );
     assert!(count < 6 || !totals.contains(&0), "{totals:?}");
 }

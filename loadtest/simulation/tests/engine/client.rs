@@ -20,6 +20,8 @@ pub(crate) struct Client {
     pub(crate) from_proxy: Pipe,
     /// Bytes that have been generated but not written.
     pub(crate) outbox: Vec<u8>,
+    /// After each step of the script: the sum of its bytes, and of its requests in the ledger.
+    pub(crate) steps: Vec<(usize, usize)>,
     pub(crate) expected: VecDeque<Expect>,
     /// The maximum number of requests in flight.
     pub(crate) window: usize,
@@ -40,6 +42,7 @@ pub(crate) struct Client {
 
     // The driver's state.
     pub(crate) sending: Option<(Segment, usize)>,
+    pub(crate) bytes_read: usize,
     pub(crate) paused: bool,
     /// One more read may complete after the pause.
     pub(crate) read_under_way: bool,
@@ -78,6 +81,8 @@ impl Client {
             reset: false,
             closed: false,
             sending: None,
+            steps: Vec::new(),
+            bytes_read: 0,
             paused: false,
             read_under_way: false,
             closing: false,
@@ -196,10 +201,8 @@ impl World {
         let transactions = &mut self.ledger.transactions[client];
         let mut sheet = Sheet { asked, transactions, node, epoch };
         for count in 0.. {
-            // A client that closes long after its last request may count as one that has given up.
-            let ends_at_once = self.plan.calm && target.script.left == 0;
             let is_full = target.outbox.len() > 100_000 || target.expected.len() >= target.window;
-            if target.finished || !ends_at_once && (count == burst || is_full) {
+            if target.finished || count == burst || is_full {
                 break;
             }
             let made = if target.script.left > 0 {
@@ -208,6 +211,9 @@ impl World {
                 target.finished = true;
                 target.script.last(&mut sheet)
             };
+            let before = target.steps.last().map_or(0, |step| step.0);
+            let bytes: usize = made.iter().map(|made| made.bytes.len()).sum();
+            target.steps.push((before + bytes, sheet.asked.len()));
             for Made { bytes, expect } in made {
                 target.outbox.extend_from_slice(&bytes);
                 target.expected.extend(expect);

@@ -236,6 +236,7 @@ impl World {
         let count = self.chunk(if self.plan.cut { waiting.min(READ_BYTES_MAX) } else { waiting });
         if count > 0 {
             let bytes = self.clients[client].to_proxy.pop(count);
+            self.clients[client].bytes_read += count;
             self.receive(node, User::Session(session), &bytes);
             self.wake_writer(client);
         }
@@ -253,9 +254,10 @@ impl World {
     fn client_lost(&mut self, client: usize) {
         let target = &mut self.clients[client];
         let (node, Some(session)) = (target.node, target.session) else { return };
-        target.lost = true;
+        self.ledger.left.push(client);
         let user = User::Session(session);
         let lost = self.insist(node, |engine, all| all.lose(engine, user, "reset"));
+        self.clients[client].lost = lost.flatten().is_some();
         lost.flatten().into_iter().for_each(|token| self.close_socket(token));
     }
 
@@ -315,7 +317,8 @@ impl World {
             return;
         }
         if target.reset {
-            return self.client_lost(client);
+            self.work(node, Some(session), |engine, _| engine.on_client_deaf(session));
+            return;
         }
         let (left, sent) = (segment.len() - sent, *sent);
         let count = self.chunk(left.min(target.from_proxy.room()));

@@ -111,7 +111,7 @@ pub(crate) struct Ledger {
     pub(crate) awaits_failovers: bool,
     /// Every master that fails is replaced within `failover_wait`.
     pub(crate) hides_failovers: bool,
-    /// The clients whose last byte the proxy has read. Their requests are not held.
+    /// The clients whose last byte the proxy has read. They wait for no failover.
     pub(crate) left: Vec<usize>,
     /// The addresses of the servers.
     pub(crate) addresses: Vec<String>,
@@ -355,6 +355,13 @@ impl Ledger {
                 return Err(format!("{what} was answered {short}"));
             }
             return Ok(());
+        }
+        if text.starts_with("-ERR the server is overloaded") {
+            asked.refused = true;
+            return match self.left.contains(&client) && !asked.write && !asked.waits {
+                true => Ok(()),
+                false => Err(format!("{what} was answered {short}")),
+            };
         }
         if text.starts_with(UNSURE) {
             asked.unsure = true;

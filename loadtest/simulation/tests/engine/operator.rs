@@ -38,6 +38,7 @@ fn users(plan: &Plan) -> CentralUsers {
     let edit = pb::UserEdit {
         rules: rules.map(String::from).into(),
         requests_per_second: Some(plan.request_limit),
+        bytes_per_second: Some(plan.request_limit * 2_000 * (plan.seed % 2)),
         ..Default::default()
     };
     let user = codis_state::users::edited(pb::User::default(), &edit, &|_, _| Ok(())).ok();

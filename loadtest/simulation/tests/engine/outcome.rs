@@ -45,7 +45,8 @@ impl World {
                 return Err(format!("topology {epoch} never settled: {settled} has"));
             }
             for (reason, count) in self.nodes[node].engine.stats().sessions_cut {
-                cuts += count;
+                // Such a client still gets all replies.
+                cuts += if reason == CutReason::GaveUp { 0 } else { count };
                 if !self.may_cut(reason) {
                     return Err(format!("{count} sessions were cut: {reason:?}"));
                 }
@@ -55,11 +56,6 @@ impl World {
             + self.plan.topology_changes
             + self.plan.failovers
             + self.plan.panics;
-        if faults > 0 {
-            // Only these hold requests.
-            let ended = |node: &Node| node.engine.stats().metrics.held_sessions_ended;
-            cuts += self.nodes.iter().map(ended).sum::<u64>();
-        }
         let breaks = self.plan.settings.config.session_break_on_failure
             && (faults > 0 || self.plan.write_acks.replicas > 0);
         if self.abrupt > cuts && !breaks && !self.draining && self.restarts == 0 {
@@ -104,6 +100,9 @@ impl World {
         }
         for (client, asked) in self.ledger.asked.iter().enumerate() {
             let target = &self.clients[client];
+            if target.reset && !has_cuts && plan.write_acks.replicas == 0 {
+                self.check_writes_before_reset(client)?;
+            }
             if !target.satisfied() || !target.is_owed() {
                 continue;
             }
@@ -132,6 +131,18 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Checks that each write has run of which the proxy had read all bytes.
+    fn check_writes_before_reset(&self, client: usize) -> Checked {
+        let target = &self.clients[client];
+        let read = target.steps.iter().rfind(|(bytes, _)| *bytes <= target.bytes_read);
+        let asked = &self.ledger.asked[client][..read.map_or(0, |(_, requests)| *requests)];
+        let lost = asked.iter().position(|request| {
+            let is_exempt = request.refused || request.waits || request.transaction.is_some();
+            request.write && !is_exempt && request.runs.iter().any(Option::is_none)
+        });
+        lost.map_or(Ok(()), |number| Err(format!("write {client}.{number} ended with its client")))
     }
 
     /// The plan of the seed and the outcome of each request, to analyse a failure.

@@ -39,7 +39,9 @@ impl Engine {
         match entrance.port {
             Port::Ordinary => {}
             Port::Cluster => target.flags.insert(Flags::STEERED),
-            Port::Sentinel => target.flags.remove(Flags::AUTHENTICATED | Flags::LIMITED),
+            Port::Sentinel => {
+                target.flags.remove(Flags::AUTHENTICATED | Flags::LIMITED | Flags::PACED)
+            }
         }
         session
     }
@@ -125,6 +127,19 @@ impl Engine {
         self.core.sessions.len()
     }
 
+    /// How many of them do not count for `proxy_max_clients`, because their clients have left.
+    #[inline]
+    #[must_use]
+    pub fn departed(&self) -> usize {
+        self.core.departed()
+    }
+
+    /// Whether a session still needs its connection.
+    #[must_use]
+    pub fn is_open(&self, session: SessionId) -> bool {
+        self.core.is_open(session)
+    }
+
     /// Returns the effects to carry out, in order. Passing in the emptied list saves an allocation.
     pub fn take_effects(&mut self, emptied: Vec<Effect>) -> Vec<Effect> {
         std::mem::replace(&mut self.core.effects, emptied)
@@ -133,7 +148,12 @@ impl Engine {
     /// Returns the next bytes to send to a client. They count as unsent until `on_client_sent`.
     #[inline]
     pub fn take_client_output(&mut self, session: SessionId) -> Option<Segment> {
-        self.core.sessions.get_mut(session)?.output.take()
+        let target = self.core.sessions.get_mut(session)?;
+        if !target.flags.contains(Flags::PACED) {
+            return target.output.take();
+        }
+        let is_admitted = self.quotas.admit_output(&mut self.core, session);
+        if is_admitted { self.core.sessions[session].output.take() } else { None }
     }
 
     /// Whether the `bytes` that were taken last are the turn's last output, and nothing waits for
@@ -180,11 +200,10 @@ impl Engine {
 
     /// The driver has sent bytes of a session's output.
     pub fn on_client_sent(&mut self, session: SessionId, bytes: usize) {
-        self.quotas.on_sent(&self.core, session, bytes);
         self.core.on_client_sent(session, bytes);
     }
 
-    /// A client's connection is lost. Nothing more can be sent to it, and no later effect refers to
+    /// Ends a session at once, with the requests that it has not sent. No later effect refers to
     /// it. The driver closes the connection and then calls `on_client_closed`.
     pub fn on_client_lost(&mut self, session: SessionId) {
         self.core.on_client_lost(session);

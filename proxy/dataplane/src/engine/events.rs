@@ -7,7 +7,7 @@
 use super::commands::acl;
 use crate::clients::CutReason;
 use crate::engine::core::event::Lost;
-use crate::engine::core::{Event, Role};
+use crate::engine::core::{Event, Flags, Role};
 use crate::engine::features::fanout;
 use crate::engine::{Engine, Settings};
 use crate::ids::{BackendId, SessionId};
@@ -166,6 +166,7 @@ impl Engine {
         if topology.epoch <= before {
             return;
         }
+        self.core.note_failovers(topology);
         for server in self.core.servers_replaced_by(topology) {
             self.renew(server, "its address belongs to another process now");
         }
@@ -265,18 +266,15 @@ impl Engine {
     fn take_turns(&mut self) {
         let mut is_due = true;
         while std::mem::take(&mut is_due) {
-            for backend in self.core.turn_order() {
+            for backend in self.core.throttled.clone() {
                 while let Some(session) = self.core.next_turn(backend) {
-                    self.resume(session);
-                    is_due = true;
-                }
-                while let Some(session) = self.core.next_watched_turn(backend) {
                     self.resume(session);
                     is_due = true;
                 }
             }
             self.resume_sessions();
         }
+        self.core.end_batches();
     }
 
     #[inline(always)]
@@ -289,7 +287,11 @@ impl Engine {
                 continue;
             }
             let Some(session) = self.core.resumable.pop_front() else { break };
-            self.resume(session);
+            // It may have had a turn meanwhile, and wait for something else now.
+            if self.core.sessions.get(session).is_some_and(|it| it.flags.contains(Flags::RESUMABLE))
+            {
+                self.resume(session);
+            }
         }
     }
 

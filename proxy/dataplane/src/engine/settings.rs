@@ -65,6 +65,8 @@ pub struct Settings {
     pub late_us: u32,
     /// How many shards share the clients.
     pub shards: usize,
+    /// How many sessions of clients that have left do not count for `proxy_max_clients`.
+    pub departed_max: usize,
     /// See `failover_wait`; 0 if requests do not wait.
     pub failover_wait_us: u64,
     /// See `replica_lag_max`; 0 for no limit.
@@ -98,6 +100,11 @@ fn whole_seconds(duration: Duration) -> u32 {
 }
 
 impl Settings {
+    /// How many bytes the proxy may hold back by its own choice, without evicting clients for it.
+    pub(crate) fn held_bytes_max(&self) -> usize {
+        self.clients_bytes_max.map_or(usize::MAX, |max| max as usize / 8)
+    }
+
     /// Extracts the engine's settings from the proxy's configuration.
     #[must_use]
     pub fn new(config: &ProxyConfig, bearer: &str) -> Self {
@@ -140,6 +147,7 @@ impl Settings {
             silent_us: 500_000,
             late_us: 50_000,
             shards: 1,
+            departed_max: 4096,
             failover_wait_us: us(config.failover_wait.0),
             replica_lag_us: us(config.replica_lag_max.0),
             databases: u16::try_from(config.backend_number_databases).unwrap_or(u16::MAX),

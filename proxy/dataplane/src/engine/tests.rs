@@ -4,6 +4,7 @@ mod abandoned;
 mod cache;
 mod cross_slot;
 mod cut;
+mod departures;
 mod drain;
 mod failover;
 mod fanout;

@@ -65,6 +65,7 @@ struct Listener {
 enum Outcome<B> {
     Connected,
     Sent(usize, Option<B>),
+    NotSent(io::Error),
     Failed(io::Error),
 }
 
@@ -385,7 +386,7 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
                 Err(Errno::INTR) => {}
                 // An event follows when the kernel can take more.
                 Err(Errno::AGAIN) => return,
-                Err(error) => break Outcome::Failed(error.into()),
+                Err(error) => break Outcome::NotSent(error.into()),
             }
         };
         // A closing socket gets only this one attempt; its owner is not told the result.
@@ -443,6 +444,7 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
                 }
                 on_event(Event::Sent { user, bytes, done });
             }
+            Outcome::NotSent(error) => on_event(Event::of_failed_send(user, error)),
             Outcome::Failed(error) => on_event(Event::Failed { user, error }),
         }
     }

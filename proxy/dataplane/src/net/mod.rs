@@ -74,6 +74,14 @@ pub enum Event<'a, B> {
         /// Why.
         error: io::Error,
     },
+    /// The peer has reset the connection, so nothing more can be sent. Bytes that had arrived are
+    /// still received, up to [`Event::Ended`] or [`Event::Failed`].
+    Reset {
+        /// The socket's user number.
+        user: u64,
+        /// The error of the send.
+        error: io::Error,
+    },
     /// Some bytes were sent.
     Sent {
         /// The socket's user number.
@@ -90,6 +98,17 @@ pub enum Event<'a, B> {
     },
     /// The eventfd was written to.
     Woken,
+}
+
+impl<B> Event<'_, B> {
+    fn of_failed_send(user: u64, error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => {
+                Self::Reset { user, error }
+            }
+            _ => Self::Failed { user, error },
+        }
+    }
 }
 
 #[cfg(test)]

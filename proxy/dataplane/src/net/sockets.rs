@@ -452,6 +452,7 @@ fn user_of(event: &Event<'_, Segment>) -> Option<u64> {
         | Event::Readable { user, .. }
         | Event::Ended { user }
         | Event::Failed { user, .. }
+        | Event::Reset { user, .. }
         | Event::Sent { user, .. }
         | Event::Closed { user } => Some(*user),
         Event::Accepted { .. } | Event::AcceptFailed(_) | Event::Woken => None,
@@ -483,6 +484,7 @@ fn decrypt(
         // Only a part was sent, but this shows that the peer is still reading.
         Event::Sent { .. } => on_event(Event::Sent { user, bytes: 0, done: None }),
         Event::Failed { error, .. } => on_event(Event::Failed { user, error }),
+        Event::Reset { error, .. } => on_event(Event::Reset { user, error }),
         Event::Closed { .. } => {
             on_event(Event::Closed { user });
             return false;

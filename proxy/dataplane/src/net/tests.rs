@@ -160,7 +160,7 @@ fn a_quiet_send_ends_the_wait_if_its_socket_is_full_or_closed(driver: &Driver) {
             sockets.wait(None).expect("waits");
             sockets.reap(|event| match event {
                 Event::Sent { done: Some(_), .. } => is_sent = Some(true),
-                Event::Failed { .. } => is_sent = Some(false),
+                Event::Failed { .. } | Event::Reset { .. } => is_sent = Some(false),
                 _ => {}
             });
         }

@@ -8,7 +8,9 @@ use super::{Shard, User};
 use crate::balancers::{Header, Network};
 use crate::clients::{CutReason, Entrance};
 use crate::config::ProxyConfig;
+use crate::engine::Settings;
 use crate::messages::{Accepted, Arrival, ControlMessage, ShardGone, ShardMessage};
+use rustix::process::{Resource, getrlimit};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -137,7 +139,27 @@ impl Acceptor {
     }
 }
 
+/// Lets clients that have left use only a quarter of the descriptors that are not for clients.
+pub(super) fn within_open_files(mut settings: Settings) -> Settings {
+    let limit = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize);
+    let others = limit.saturating_sub(settings.config.proxy_max_clients);
+    settings.departed_max = settings.departed_max.min(others / 4 / settings.shards);
+    settings
+}
+
 impl Shard {
+    /// Takes closed sessions out of the shard's load, and those whose clients have left. A drain
+    /// waits for the latter too.
+    #[inline]
+    pub(super) fn update_load(&mut self, closed: usize) {
+        let departed = if self.draining { 0 } else { self.engine.departed() };
+        let fewer =
+            (closed + departed).wrapping_sub(std::mem::replace(&mut self.departed, departed));
+        if fewer != 0 {
+            self.loads[self.number].fetch_sub(fewer, Ordering::Relaxed);
+        }
+    }
+
     /// Takes a new connection of the listener with this user number.
     pub(super) fn accept(&mut self, socket: OwnedFd, listener: u64) {
         let Some(acceptor) = &mut self.acceptor else { return };

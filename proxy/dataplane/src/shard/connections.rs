@@ -172,12 +172,13 @@ impl Connections {
     }
 
     /// Reports to the engine that a connection has failed, with the reason. Returns the socket to
-    /// close.
+    /// close. A session with writes keeps its socket until they have run.
     pub fn lose(&self, engine: &mut Engine, user: User, reason: &str) -> Option<Token> {
         match user {
             User::Session(session) => {
-                engine.on_client_lost(session);
-                self.session(session)
+                engine.on_client_deaf(session);
+                engine.on_client_eof(session);
+                self.session(session).filter(|_| !engine.is_open(session))
             }
             User::Backend(backend) => {
                 engine.on_backend_lost(backend, reason);

@@ -29,6 +29,7 @@ impl Shard {
                 }
                 let settings =
                     Settings { shards: self.loads.len(), ..Settings::new(&config, &self.bearer) };
+                let settings = super::accept::within_open_files(settings);
                 self.received_max = received_max(settings.clients_bytes_max, self.loads.len());
                 self.insist(|engine| engine.on_settings(settings.clone()));
             }

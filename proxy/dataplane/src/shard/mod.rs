@@ -93,6 +93,8 @@ struct Shard {
     mailbox: Mailbox,
     control: UnboundedSender<ControlMessage>,
     loads: Arc<[AtomicUsize]>,
+    /// How many sessions its own load leaves out.
+    departed: usize,
     acceptor: Option<Acceptor>,
     /// When to accept connections again after a failure, in microseconds since `start`.
     accept_again_us: Option<u64>,
@@ -178,7 +180,12 @@ impl Shard {
             sockets,
             tls: config.tls,
             engine: Guarded::new(
-                Engine::new(config.settings, config.shard, unix_us, seed),
+                Engine::new(
+                    accept::within_open_files(config.settings),
+                    config.shard,
+                    unix_us,
+                    seed,
+                ),
                 config.shard,
             ),
             connections: Connections::default(),
@@ -186,6 +193,7 @@ impl Shard {
             mailbox: config.mailbox,
             control: config.control,
             loads: config.loads,
+            departed: 0,
             acceptor,
             accept_again_us: None,
             accept_log_us: 0,
@@ -315,12 +323,13 @@ impl Shard {
     /// Passes all events to the engine. Returns whether the mailbox has messages.
     #[inline]
     fn reap(&mut self) -> bool {
-        let Self { sockets, engine, connections, loads, number, received, .. } = self;
+        let Self { sockets, engine, connections, received, .. } = self;
         let mut woken = false;
         let mut accepted = Vec::new();
         let mut accept_error = None;
         let mut failed = Vec::new();
         let mut master_lost = false;
+        let mut closed = 0;
         sockets.reap(|event| match event {
             Event::Received { user, bytes } => {
                 *received += bytes.len() as u64;
@@ -353,6 +362,12 @@ impl Shard {
                 Some(user) => failed.push((user, "the server closed the connection".to_string())),
                 None => {}
             },
+            Event::Reset { user, error } => match User::of_number(user) {
+                Some(User::Session(session)) => {
+                    engine.run(Some(session), |engine| engine.on_client_deaf(session));
+                }
+                user => failed.extend(user.map(|user| (user, options::words(&error)))),
+            },
             Event::Connected { user, peer } => match (User::of_number(user), peer) {
                 (Some(User::Backend(backend)), _) => {
                     engine.run(None, |engine| engine.on_backend_open(backend));
@@ -378,9 +393,7 @@ impl Shard {
             }
             Event::Closed { user } => {
                 let Some(user) = User::of_number(user) else { return };
-                if let User::Session(_) = user {
-                    loads[*number].fetch_sub(1, Ordering::Relaxed);
-                }
+                closed += usize::from(user.session().is_some());
                 engine.insist(|engine| connections.closed(engine, user));
             }
             Event::Accepted { user, socket } => accepted.push((socket, user)),
@@ -394,6 +407,7 @@ impl Shard {
             }
         }
         self.after_fault();
+        self.update_load(closed);
         if master_lost {
             self.tell(ControlMessage::MasterLost);
         }

@@ -241,6 +241,16 @@ impl Pause {
         }
     }
 
+    /// Whether CLIENT PAUSE applies to a request.
+    pub(crate) fn is_paused(
+        &mut self,
+        core: &mut Core,
+        call: Call<'_>,
+        transactions: &Transactions,
+    ) -> bool {
+        self.present.as_mut().is_some_and(|pause| pause.applies_to(core, call, transactions))
+    }
+
     /// Makes a request wait if the pause applies to it.
     #[cold]
     pub(crate) fn hold(
@@ -252,8 +262,7 @@ impl Pause {
         let Call { session, id, .. } = call;
         let is_cut =
             (self.cut.is_some() || self.switch_until_us.is_some()) && command::may_write(id);
-        let is_paused = |pause: &mut Paused| pause.applies_to(core, call, transactions);
-        if !is_cut && !self.present.as_mut().is_some_and(is_paused) {
+        if !is_cut && !self.is_paused(core, call, transactions) {
             return None;
         }
         self.sessions.push(session);

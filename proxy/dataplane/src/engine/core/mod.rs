@@ -46,6 +46,8 @@ use crate::ids::{Arena, BackendId, OfBackend, OfSession, SessionId};
 use crate::stats::{CommandStats, ShardMetrics, UserMetrics};
 use crate::users::{CentralUsers, Users};
 use codis_state::compatibility::Compatibility;
+use connections::claims::Claims;
+use connections::departures::Departures;
 use connections::pool::Pool;
 use routing::split::Plan;
 use slab::Slab;
@@ -70,6 +72,8 @@ pub(crate) struct Core {
     pub(crate) stats: Stats,
 
     pub(crate) sessions: Arena<OfSession, Session>,
+    pub(crate) departures: Departures,
+    pub(crate) claims: Claims,
     pub(crate) backends: Arena<OfBackend, Backend>,
     pub(crate) pool: Pool,
     pub(crate) leases: Leases,
@@ -166,6 +170,8 @@ impl Core {
             random: fastrand::Rng::with_seed(seed),
             stats: Stats::new(COMMANDS.len()),
             sessions: Arena::default(),
+            departures: Departures::default(),
+            claims: Claims::default(),
             backends: Arena::default(),
             pool: Pool::default(),
             leases: Leases::default(),

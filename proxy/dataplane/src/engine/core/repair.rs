@@ -25,6 +25,7 @@ fn may_wake(session: &Session) -> bool {
             | Stall::Tracking
             | Stall::Cache
             | Stall::Limit
+            | Stall::Order
     )
 }
 

@@ -29,9 +29,9 @@ impl Engine {
 
     pub(super) fn dispatch_checked(&mut self, call: Call<'_>) -> Flow {
         let database = self.core.sessions[call.session].database;
-        let flow = match self.check(call) {
-            Some(flow) => flow,
-            None => self.dispatch_other(call),
+        let flow = match self.check(call).unwrap_or_else(|| self.dispatch_other(call)) {
+            Flow::Wait if self.core.has_left(call.session) => self.review_wait(call),
+            flow => flow,
         };
         if flow == Flow::Next {
             self.monitors.show_to_monitors(&mut self.core, call, database);
@@ -112,6 +112,16 @@ impl Engine {
         {
             return Some(flow);
         }
+        if flags.intersects(Flags::EOF | Flags::DEAF)
+            && let Some(flow) = self.refuse_departed(call)
+        {
+            return Some(flow);
+        }
+        if flags.contains(Flags::ORDERED)
+            && let Some(flow) = self.await_departed(call)
+        {
+            return Some(flow);
+        }
         // CLIENT CACHING does not apply to other CLIENT commands.
         if flags.contains(Flags::CACHING) && !id.command().name.starts_with("client") {
             return Some(self.run_with_caching(call));
@@ -161,16 +171,16 @@ impl Engine {
         if !writes || is_queued {
             return None;
         }
-        Some(match self.core.await_kills(session, master) {
-            Ok(flow) => flow,
-            // The same reply as for any other request to a server that is down.
-            Err(text) => {
-                if id == ids::EXEC {
-                    self.transactions.discard_all(&mut self.core, session);
-                }
-                self.core.fail(session, id, &text)
-            }
-        })
+        let waits = self.core.await_kills(session, master);
+        Some(waits.unwrap_or_else(|text| self.fail_unsent(session, id, &text)))
+    }
+
+    /// Fails a request like any other for a server that is down.
+    pub(super) fn fail_unsent(&mut self, session: SessionId, id: CommandId, text: &str) -> Flow {
+        if id == ids::EXEC {
+            self.transactions.discard_all(&mut self.core, session);
+        }
+        self.core.fail(session, id, text)
     }
 
     /// Refuses a request before it runs. For EXEC, this discards the transaction.
@@ -183,7 +193,7 @@ impl Engine {
 
     /// The slots of a request; empty if it is for all servers. `None` if its keys cannot be found:
     /// it is refused for that reason later.
-    fn slots_concerned(&self, call: Call<'_>) -> Option<SlotSet> {
+    pub(super) fn slots_concerned(&self, call: Call<'_>) -> Option<SlotSet> {
         let Call { session, id, request } = call;
         if id == ids::EXEC {
             return Some(self.transactions.queued_slots(&self.core, session));

@@ -161,7 +161,8 @@ impl Engine {
             self.blocking.release_wait(&mut self.core, blocked, false);
         }
         for session in self.drain.hurry(&mut self.core) {
-            self.end_input(session);
+            self.core.make_urgent(session);
+            self.on_client_eof(session);
         }
     }
 

@@ -3,7 +3,6 @@
 
 use crate::clients::CutReason;
 use crate::engine::Engine;
-use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
 use crate::engine::core::{Core, Flags, Flow, Session, Stall};
 use crate::ids::SessionId;
@@ -12,7 +11,7 @@ use crate::resp::{Request, encode, inline};
 use std::rc::Rc;
 
 /// A request of at least this many bytes is moved to its backend instead of copied.
-const LARGE_BYTES: usize = 64 * 1024;
+pub(super) const LARGE_BYTES: usize = 64 * 1024;
 
 /// After a request of this size, the next one is expected to be too large to copy. Smaller ones
 /// are cheaper if they are read at once, and sent together.
@@ -89,27 +88,6 @@ impl Engine {
         pause_if_full(&mut self.core, session);
     }
 
-    /// A client has sent its last byte. Its outstanding requests are still answered, unless they
-    /// are [held](crate::engine::core::connections::held), or it has given up on a
-    /// [slow server](crate::engine::core::servers::overload).
-    pub fn on_client_eof(&mut self, session: SessionId) {
-        self.core.on_departure(session);
-        self.end_input(session);
-    }
-
-    /// Takes no more bytes from a client.
-    pub(super) fn end_input(&mut self, session: SessionId) {
-        let Some(target) = self.core.sessions.get_mut(session) else { return };
-        target.flags.insert(Flags::EOF);
-        if target.stall == Stall::Blocked {
-            // Data for the blocked client may already be on its way. It waits for nothing else.
-            self.blocking.release_wait(&mut self.core, session, false);
-            self.handle_events();
-        }
-        self.core.end_if_held(session);
-        self.core.finish_if_drained(session);
-    }
-
     /// Bytes have arrived from a client that is to be closed. If it is still read from, all of them
     /// are run before it may be closed.
     #[cold]
@@ -119,7 +97,7 @@ impl Engine {
         if target.flags.intersects(Flags::DEAD | Flags::CLOSING | Flags::EOF) {
             return;
         }
-        (target.active_s, target.received_us) = (now_s, since_us(self.core.now_us));
+        target.active_s = now_s;
         target.bytes_in += bytes.len() as u64;
         if target.stall != Stall::None {
             return keep_behind_stall(&mut self.core, session, bytes);
@@ -144,11 +122,7 @@ impl Engine {
         if self.core.sessions[session].stall == Stall::None {
             self.consume_input(session);
         }
-        let target = &mut self.core.sessions[session];
-        target.flags.remove(Flags::RUNNING);
-        if target.flags.contains(Flags::EOF) {
-            self.core.end_if_held(session);
-        }
+        self.core.sessions[session].flags.remove(Flags::RUNNING);
         self.core.resume_reading(session);
         pause_if_full(&mut self.core, session);
         self.core.finish_if_drained(session);
@@ -181,7 +155,11 @@ impl Engine {
     /// `whole` is the buffer of `bytes`, if it may be passed on.
     #[inline(always)]
     fn consume(&mut self, session: SessionId, bytes: &[u8], whole: Option<&Rc<Vec<u8>>>) -> usize {
-        match self.core.sessions[session].flags.contains(Flags::LIMITED) {
+        let flags = &mut self.core.sessions[session].flags;
+        if !self.core.claims.is_empty() {
+            flags.insert(Flags::ORDERED);
+        }
+        match flags.contains(Flags::LIMITED) {
             true => self.consume_limited(session, bytes, whole),
             false => self.consume_up_to(session, bytes, bytes.len(), whole),
         }

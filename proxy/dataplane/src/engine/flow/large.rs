@@ -88,7 +88,8 @@ impl Engine {
                 source.in_flight.front().map(|entry| entry.kind)
             && let Some(target) = self.core.sessions.get(session)
             && sequence == target.head
-            && target.flags & (Flags::HALF_OUT | Flags::DEAD) == Flags::HALF_OUT
+            && target.flags & (Flags::HALF_OUT | Flags::DEAD | Flags::DEAF | Flags::PACED)
+                == Flags::HALF_OUT
             && let Some(head) = target.output.as_one_slice()
         {
             return Intake::Pass { session, head, max };

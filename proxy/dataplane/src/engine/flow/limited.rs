@@ -1,7 +1,7 @@
 //! Runs the input of a session whose user has [limits](crate::engine::features::quotas), as far as
 //! they allow.
 
-use super::input::may_run;
+use super::input::{LARGE_BYTES, may_run};
 use crate::command::{self, ids};
 use crate::engine::Engine;
 use crate::engine::core::{Flags, Flow};
@@ -28,20 +28,22 @@ impl Engine {
             let rest = &bytes[position..];
             let (user, first) =
                 (self.core.sessions[session].user, self.core.sessions[session].next);
-            let (room, is_free) = match self.quotas.room(&self.core, session) {
-                0 if self.is_first_login(session, rest) => (1, true),
-                0 if self.has_begun(session) => (1, false),
-                0 if self.quotas.hold(&mut self.core, session) => break,
-                0 => continue,
-                room => (room.min(rest.len()), false),
-            };
+            let room = self.quotas.room(&self.core, session);
+            let is_free = room == 0 && self.is_first_login(session, rest);
+            // A request gets its place in the queue when all of it has arrived.
+            if (room == 0 || rest.len() > room.max(LARGE_BYTES))
+                && !is_free
+                && !self.has_begun(session)
+                && let Some(bytes) = self.next_request_bytes(session, rest)
+                && self.quotas.hold(&mut self.core, session, bytes)
+            {
+                break;
+            }
+            let room = room.clamp(1, rest.len());
             let used = self.consume_up_to(session, rest, room, whole);
             if !is_free {
-                self.quotas.charge(
-                    user,
-                    self.core.sessions[session].next.wrapping_sub(first),
-                    used,
-                );
+                let requests = self.core.sessions[session].next.wrapping_sub(first);
+                self.quotas.charge(&mut self.core, (session, user), requests, used);
             }
             position += used;
             if used < room {
@@ -49,6 +51,19 @@ impl Engine {
             }
         }
         position
+    }
+
+    /// The size of the request that `bytes` begin with; `None` if it is incomplete.
+    #[cold]
+    fn next_request_bytes(&mut self, session: SessionId, bytes: &[u8]) -> Option<usize> {
+        let partial = &mut self.core.sessions[session].partial;
+        let len = match parse(bytes, partial.get_or_insert_default(), &self.core.settings.limits) {
+            Parsed::Incomplete => return None,
+            Parsed::Complete(len) | Parsed::Inline(len) | Parsed::Empty(len) => len,
+            Parsed::Invalid(_) => 0,
+        };
+        *partial = None;
+        Some(len)
     }
 
     /// Whether `bytes` begin with AUTH or HELLO of a new connection. That belongs to the default

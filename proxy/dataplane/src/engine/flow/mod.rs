@@ -7,6 +7,7 @@
 //! - [`replies`] finds the end of each reply and passes it to the session. [`owners`] passes other
 //!   replies to the feature that asked.
 //! - [`large`] moves large values without copying them, and [`relay`] without reading them.
+//! - [`departures`] decides what becomes of the requests of a client that has left.
 //! - [`drain`] ends all sessions when the proxy stops.
 //!
 //! Each branch off the path of a plain GET calls a function that is marked `#[cold]`, even if some
@@ -14,6 +15,7 @@
 //! inlines nothing there. `make bench-instructions` shows the difference.
 
 mod checks;
+mod departures;
 mod dispatch;
 pub(super) mod drain;
 mod input;

@@ -62,7 +62,8 @@ impl Engine {
         let is_plain = (target.flags - Flags::HEAVY - Flags::STEERED).are_ordinary()
             && !self.modes.has_redirected(session)
             && !target.flags.intersects(ending | Flags::LIMITED)
-            && !target.has_state();
+            && !target.has_state()
+            && self.core.claims.is_empty();
         let is_quiet =
             target.stall == Stall::None && target.in_flight() == 0 && target.reply_bytes() == 0;
         let bytes = end_of_large(&self.core, session).saturating_sub(2);

@@ -265,6 +265,7 @@ impl Engine {
             Stall::Tracking => self.trackers.is_opening(&self.core, id),
             Stall::Cache => self.cache.is_waiting(id),
             Stall::Limit => self.quotas.is_waiting(id),
+            Stall::Order => self.core.claims.is_waiting(id),
             Stall::Blocked => self.blocking.has_request(id),
         };
         rule!(wakes, "session {id} waits ({:?}) for nothing", session.stall);

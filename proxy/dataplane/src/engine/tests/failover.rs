@@ -254,13 +254,19 @@ fn requests_behind_those_for_a_hung_master_end_with_their_client() {
 }
 
 #[test]
-fn a_client_that_stops_sending_keeps_its_earlier_replies_and_loses_the_held_request() {
+fn a_client_that_stops_sending_loses_only_its_requests_for_a_failed_master() {
     let (mut rig, _) = Rig::with_replica();
     rig.kill_master();
-    rig.send_all(&["GET other", "SET a old"]);
+    rig.send_all(&["GET other", "SET a old", "SET other 1"]);
     rig.engine.on_client_eof(rig.session);
+    // It refuses the next connection.
+    rig.to(100_000);
+    rig.engine.take_effects(Vec::new());
+    rig.kill_master();
+    assert_eq!(rig.words_to(rig.backend("z:1", 0)), ["GET other", "SET other 1"]);
     rig.answer();
-    assert_eq!(rig.replies(), "$-1\r\n");
+    let replies = rig.replies();
+    assert!(replies.starts_with("$-1\r\n-ERR backend a:1 is down: it has failed"), "{replies}");
     assert!(rig.serve().contains(&Effect::CloseClient { session: rig.session }));
     assert_eq!(rig.fail_over().1, [""; 0]);
 }

@@ -89,40 +89,55 @@ fn a_long_pipeline_takes_turns_with_other_clients() {
 }
 
 #[test]
-fn a_turn_is_valid_on_other_connections_only_for_cheap_requests() {
-    for (other, is_cheap) in [("*2 $3 GET $1 l ", true), ("*3 $4 LPOS $1 l $1 x ", false)] {
+fn a_cheap_pipeline_needs_at_most_one_turn() {
+    // Redis does not flag LRANGE as fast, so it has to be measured once.
+    for (line, most) in [("GET k", [1, 1]), ("LRANGE k 0 9", [5, 1])] {
         let mut slow = Slow::new();
-        slow.rig.change(2, &[("l", ON_B)]);
-        let second = slow.rig.backend("b:1", 0);
-        slow.rig.ask(&"*3 $4 LPOS $1 l $1 x ".repeat(8));
-        assert_eq!(slow.batch_of(second).len(), 8);
-        for (request, backend) in [(GET, slow.shared), (other, second)] {
-            slow.rig.ask(request);
-            assert_eq!(slow.batch_of(backend).len(), 1);
+        let cheap = slow.rig.session;
+        slow.rig.engine.core.sessions[cheap].window.requests = 100;
+        for _ in 0..3 {
+            slow.rig.next_client();
+            slow.rig.ask(&SLOW.repeat(100));
         }
-        slow.pass_ms(10);
-        slow.rig.ask(&format!("{GET}{}", other.repeat(7)));
-        slow.rig.turn();
-        let expected = match is_cheap {
-            true => vec!["GET l"; 7],
-            false => [&["TIME"][..], &["LPOS l x"; 4], &["TIME"]].concat(),
-        };
-        assert_eq!(slow.rig.lines(second), expected);
+        slow.rig.session = cheap;
+        for most in most {
+            slow.rig.engine.on_client_bytes(cheap, &request(line).repeat(50));
+            (0..most).for_each(|_| _ = slow.batch());
+            assert_eq!(slow.rig.replies(), "$-1\r\n".repeat(50), "{line}");
+        }
     }
 }
 
 #[test]
-fn what_a_client_has_given_up_on_is_dropped_but_not_what_it_has_only_finished_sending() {
-    for (setup, waited_ms, runs) in
-        [("PING", 0, true), ("PING", 10, false), ("CLIENT REPLY OFF", 10, true)]
+fn a_server_that_has_moved_away_gets_more_work_at_a_time() {
+    let mut slow = Slow::new();
+    slow.rig.engine.core.sessions[slow.rig.session].window.requests = 1000;
+    slow.rig.ask(&SLOW.repeat(200));
+    let mut sizes = (0..5).map(|_| {
+        slow.rig.engine.finish_turn();
+        slow.pass_ms(100);
+        slow.batch().len()
+    });
+    assert!(sizes.nth(4) >= Some(20));
+}
+
+#[test]
+fn only_a_read_that_has_to_queue_is_refused_after_its_client_has_left() {
+    for (others, line, runs) in [(0, "LPOS k x", true), (8, "LPOS k x", false), (8, "DEL k", true)]
     {
         let mut slow = Slow::new();
-        slow.rig.runs(&[setup]);
-        slow.rig.ask("*3 $3 SET $1 k $1 v ");
-        slow.pass_ms(waited_ms);
+        slow.rig.ask(&SLOW.repeat(others));
+        slow.rig.next_client();
+        slow.rig.runs(&[line]);
         slow.rig.engine.on_client_eof(slow.rig.session);
+        let sent: usize = (0..4).map(|_| slow.batch().len()).sum();
+        assert_eq!(sent, others + usize::from(runs), "{line}");
         assert_eq!(slow.cuts(CutReason::GaveUp), u64::from(!runs));
-        assert_eq!(slow.batch().len(), usize::from(runs), "{setup} {waited_ms}");
+        assert!(slow.rig.replies().starts_with(if runs {
+            "$-1"
+        } else {
+            "-ERR the server is over"
+        }));
     }
 }
 
@@ -160,30 +175,33 @@ fn clients_that_give_up_and_retry_get_what_the_server_can_do() {
 #[test]
 fn a_patient_client_is_not_passed_over_for_ever() {
     let mut slow = Slow::new();
-    slow.rig.ask(GET);
-    let patient = slow.rig.next_client();
+    slow.rig.ask(&SLOW.repeat(4));
+    slow.rig.next_client();
+    slow.rig.runs(&["DEL k"]);
+    let (patient, since_us) = (slow.rig.next_client(), slow.rig.engine.core.now_us);
     slow.rig.ask(SLOW);
     slow.pass_ms(300);
     slow.rig.engine.on_client_eof(slow.rig.session);
     let mut turns = (0..10).map(|_| {
         slow.rig.next_client();
-        slow.rig.ask(&SLOW.repeat(4));
-        slow.batch().contains(&"GET".to_owned())
+        slow.rig.ask(&SLOW.repeat(8));
+        slow.batch().contains(&"DEL".to_owned())
     });
-    assert_eq!(turns.position(|has_turn| has_turn), Some(8), "after twice the others' timeout");
+    assert!(turns.any(|has_turn| has_turn));
+    let waited_ms = (slow.rig.engine.core.now_us - since_us) / 1000;
+    assert!((600..700).contains(&waited_ms), "after twice the others' timeout: {waited_ms}");
     slow.rig.session = patient;
     assert_eq!(slow.rig.replies(), "$-1\r\n");
 }
 
 #[test]
-fn a_silent_server_keeps_no_session_of_a_client_that_has_given_up_and_gets_no_new_connection() {
+fn a_silent_server_gets_nothing_more_and_clients_that_have_given_up_do_not_count() {
     let mut rig = patient();
     let shared = rig.backend("a:1", 0);
     rig.ask(SLOW);
     rig.to(300_000);
     rig.engine.on_client_eof(rig.session);
     rig.to(1_000_000);
-    assert!(rig.serve().contains(&Effect::CloseClient { session: rig.session }));
     rig.sent(shared);
     for request in ["SET k v", "WATCH k", "BLPOP k 0", &format!("SET k {}", "v".repeat(1 << 20))] {
         rig.next_client();
@@ -192,7 +210,7 @@ fn a_silent_server_keeps_no_session_of_a_client_that_has_given_up_and_gets_no_ne
         assert_eq!((rig.sent(shared).len(), rig.engine.core.leases.connections), (0, 0));
         rig.to(rig.engine.core.now_us + 300_000);
         rig.engine.on_client_eof(rig.session);
-        assert!(rig.serve().contains(&Effect::CloseClient { session: rig.session }));
+        assert_eq!(rig.engine.departed(), rig.engine.sessions());
     }
 }
 
@@ -239,7 +257,7 @@ fn a_script_of_another_client_does_not_end_the_throttle() {
     slow.rig.says(slow.shared, &"-BUSY Redis is busy running a script.\r\n".repeat(sent.len()));
     slow.batch();
     slow.rig.ask(SLOW);
-    assert_eq!(slow.rig.words(slow.shared), "", "it waits for its turn");
+    assert_eq!(slow.rig.lines(slow.shared), ["TIME", "LPOS k x"], "it is measured");
 }
 
 #[test]
@@ -250,9 +268,13 @@ fn a_request_with_several_steps_needs_one_turn() {
     slow.rig.turn();
     assert_eq!(slow.rig.lines(slow.shared), ["TIME", "MEMORY USAGE k", "TIME"]);
     let time = "*2\r\n$1\r\n1\r\n$1\r\n0\r\n";
+    slow.rig.next_client();
+    slow.rig.ask(&SLOW.repeat(8));
+    slow.rig.turn();
+    slow.rig.sent(slow.shared);
     slow.rig.says(slow.shared, &format!("{time}:60\r\n{time}"));
     slow.rig.turn();
-    assert_eq!(slow.rig.lines(slow.shared), ["DUMP k", "PTTL k"]);
+    assert_eq!(slow.rig.lines(slow.shared), ["TIME", "DUMP k", "PTTL k", "TIME"]);
 }
 
 #[test]
@@ -271,11 +293,12 @@ fn transactions_after_watch_take_turns_and_count_as_load() {
         slow.rig.says(lease, "+OK\r\n");
         leases.push((slow.rig.session, lease));
     }
-    for (session, _) in &leases {
-        slow.rig.session = *session;
-        slow.rig.runs(&["MULTI", "LPOS k x", "EXEC"]);
-    }
     for (at, (session, lease)) in leases.iter().enumerate() {
+        // The first one shows what they cost.
+        for (session, _) in [&leases[..1], &leases[1..], &[]][at] {
+            slow.rig.session = *session;
+            slow.rig.runs(&["MULTI", "LPOS k x", "EXEC"]);
+        }
         slow.rig.engine.finish_turn();
         assert_eq!(slow.rig.lines(*lease), ["TIME", "MULTI", "LPOS k x", "EXEC", "TIME"]);
         assert!(leases[at + 1..].iter().all(|(_, later)| slow.rig.sent(*later).is_empty()));

@@ -203,11 +203,12 @@ fn in_a_product_of_release_0_4_a_slow_server_gets_every_request_at_once() {
     for (mut rig, is_sent) in [(of_release_0_4(), true), (patient(), false)] {
         let shared = rig.backend("a:1", 0);
         rig.to(1_000_000);
-        rig.ask(GET);
+        let search = "*3 $4 LPOS $1 k $1 x ";
+        rig.ask(search);
         rig.sent(shared);
         rig.to(1_400_000);
         rig.says(shared, "$-1\r\n");
-        rig.ask(&SET.repeat(8));
-        assert_eq!(rig.words(shared).contains(&SET.repeat(8)), is_sent);
+        rig.ask(&search.repeat(8));
+        assert_eq!(rig.words(shared).contains(&search.repeat(8)), is_sent);
     }
 }

@@ -13,11 +13,11 @@ fn user(name: &str, rules: &str) -> pb::UserEdit {
     pb::UserEdit { name: name.into(), rules, ..Default::default() }
 }
 
-fn shop() -> pb::UserEdit {
+pub(super) fn shop() -> pb::UserEdit {
     user("shop", "on nopass ~* &* +@all")
 }
 
-fn shop_with_rate(requests: u64) -> pb::UserEdit {
+pub(super) fn shop_with_rate(requests: u64) -> pb::UserEdit {
     pb::UserEdit { requests_per_second: Some(requests), ..shop() }
 }
 
@@ -41,7 +41,7 @@ impl Rig {
         rig
     }
 
-    fn has_users(&mut self, users: &[pb::UserEdit]) {
+    pub(super) fn has_users(&mut self, users: &[pb::UserEdit]) {
         self.epoch += 1;
         self.engine.on_topology(&topology(self.epoch, "a:1", users));
         self.turn();
@@ -64,8 +64,9 @@ impl Rig {
                 for (session, count) in sessions.iter().zip(&mut counts) {
                     self.session = *session;
                     let replies = self.replies();
-                    assert_eq!(replies, reply.repeat(replies.len() / reply.len()));
-                    *count += replies.len() / reply.len();
+                    // A limit on bytes may divide a reply.
+                    assert!(reply.repeat(replies.len() / reply.len() + 2).contains(&replies));
+                    *count += replies.matches('$').count();
                 }
                 if count == 0 {
                     break;
@@ -158,6 +159,36 @@ fn replies_count_against_a_limit_on_bytes() {
     let counts: Vec<usize> = (0..8).map(|_| second()).collect();
     assert!((170..=190).contains(&counts.iter().sum::<usize>()), "{counts:?}");
     assert!(counts[4..].iter().all(|count| (18..=22).contains(count)), "{counts:?}");
+}
+
+#[test]
+fn a_burst_of_bytes_delays_only_its_own_session() {
+    let value = "v".repeat(500_000);
+    for (line, reply) in [("GET k".to_owned(), bulk(&value)), (format!("SET k {value}"), bulk(""))]
+    {
+        let mut rig = Rig::of_shop(pb::UserEdit { bytes_per_second: Some(100_000), ..shop() });
+        let backend = rig.backend("a:1", 0);
+        rig.runs(&[&line]);
+        let (burst, other) = (rig.next_client(), rig.session);
+        rig.run("AUTH shop any");
+        let (mut received, mut answers) = (0, 0);
+        while received < reply.len() {
+            rig.to(rig.engine.core.now_us + 5_000);
+            rig.turn();
+            if !rig.sent(backend).is_empty() {
+                rig.says(backend, &reply);
+            }
+            rig.session = burst;
+            received += rig.replies().len();
+            rig.session = other;
+            if !rig.replies().is_empty() {
+                answers += 1;
+                rig.run("PING");
+            }
+        }
+        assert!((4..5).contains(&(rig.engine.core.now_us / SECOND_US)), "{}", &line[..3]);
+        assert!(answers > 200, "{answers}");
+    }
 }
 
 #[test]

@@ -80,7 +80,10 @@ impl Core {
 
     #[cold]
     fn after_output_slow(&mut self, session: SessionId) {
-        let target = &self.sessions[session];
+        let target = &mut self.sessions[session];
+        if target.flags.contains(Flags::DEAF) {
+            target.output.clear(&mut self.pool);
+        }
         if target.reply_bytes() > self.settings.output_bytes_hard {
             return self.cut(session, CutReason::Output);
         }
@@ -134,7 +137,7 @@ impl Core {
         self.stats.shard.client_bytes_out += bytes as u64;
         let now_s = self.now_s();
         let Some(target) = self.sessions.get_mut(session) else { return };
-        if target.flags.contains(Flags::DEAD) {
+        if target.flags.intersects(Flags::DEAD | Flags::DEAF) {
             return;
         }
         target.output.sent(bytes);
@@ -206,6 +209,9 @@ impl Core {
 
     /// Closes a session that expects no more replies and has received all of them.
     pub(crate) fn finish_if_drained(&mut self, session: SessionId) {
+        if !self.claims.is_empty() {
+            self.review_claims(session);
+        }
         let target = &mut self.sessions[session];
         let leaves = target.flags.contains(Flags::LEAVING);
         if (target.flags.intersects(Flags::EOF | Flags::CLOSING) || (leaves && target.may_leave()))
@@ -318,7 +324,7 @@ impl Core {
         }
     }
 
-    /// Whether a session's client is still connected.
+    /// Whether a session exists, and is not being closed.
     pub(crate) fn is_open(&self, session: SessionId) -> bool {
         self.sessions.get(session).is_some_and(|target| !target.flags.contains(Flags::DEAD))
     }

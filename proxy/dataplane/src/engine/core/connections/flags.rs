@@ -12,8 +12,8 @@ bitflags::bitflags! {
         const CLOSING = 1 << 2;
         /// The connection is being closed immediately, and replies are dropped.
         const DEAD = 1 << 3;
-        /// The control thread has yet to answer its last request.
-        const ASKS = 1 << 4;
+        /// Nothing can be sent to its client any more, so its replies are discarded.
+        const DEAF = 1 << 4;
         /// The driver was told to stop reading.
         const PAUSED = 1 << 5;
         /// It is in the list of sessions with output.
@@ -28,8 +28,8 @@ bitflags::bitflags! {
         const SENT_LARGE = 1 << 10;
         /// Large values are frequent in it, so it chooses its connections before each request.
         const HEAVY = 1 << 11;
-        /// Its buffered input is being run.
-        const RUNNING = 1 << 12;
+        /// Its writes may have to wait for those of clients that have left.
+        const ORDERED = 1 << 12;
         /// MULTI was sent, so requests are queued.
         const MULTI = 1 << 13;
         /// A part of the reply to the oldest request has been sent, and the rest has yet to arrive.
@@ -75,14 +75,20 @@ bitflags::bitflags! {
         const KILLS = 1 << 32;
         /// CLIENT NO-EVICT ON.
         const NO_EVICT = 1 << 33;
-        /// The client has waited for a reply, and then sent its last byte.
-        const GAVE_UP = 1 << 34;
+        /// It has to end soon, so it waits neither for limits nor for turns.
+        const URGENT = 1 << 34;
         /// Its pending question to the control thread was sent under CLIENT REPLY OFF or SKIP.
         const UNHEARD = 1 << 35;
         /// CLIENT NO-TOUCH ON.
         const NO_TOUCH = 1 << 36;
         /// It is in the queue of its user's limits.
         const QUEUED = 1 << 37;
+        /// The control thread has yet to answer its last request.
+        const ASKS = 1 << 38;
+        /// Its buffered input is being run.
+        const RUNNING = 1 << 39;
+        /// Its user has a limit on bytes, so its replies may have to wait.
+        const PACED = 1 << 40;
     }
 }
 
@@ -94,6 +100,9 @@ impl Flags {
         .union(Self::MONITOR)
         .union(Self::CHECKED_USER)
         .union(Self::HELD)
+        .union(Self::EOF)
+        .union(Self::DEAF)
+        .union(Self::ORDERED)
         .union(Self::BEHIND)
         .union(Self::HEAVY)
         .union(Self::CACHING)

@@ -36,6 +36,8 @@ impl Core {
         if self.sessions[session].stall == Stall::Turn {
             self.leave_queue(session);
         }
+        self.end_claims(session);
+        self.departures.end_session(session);
         self.end_usage(session);
         self.sessions.remove(session);
         self.failover.end_session(session);
@@ -58,7 +60,7 @@ impl Core {
         while let Some(session) = self.dirty_sessions.pop() {
             if let Some(target) = self.sessions.get_mut(session) {
                 target.flags.remove(Flags::DIRTY);
-                if !target.flags.contains(Flags::DEAD) {
+                if !target.flags.intersects(Flags::DEAD | Flags::DEAF) {
                     return Some(session);
                 }
             }

@@ -1,21 +1,24 @@
 //! The connections of a shard: to clients ([`session`]) and to servers ([`backend`]).
 //!
-//! Most of this is data. Nothing here decides where a request goes, or what a reply means. Four
+//! Most of this is data. Nothing here decides where a request goes, or what a reply means. These
 //! files act on sessions: [`io`] opens them, [`answers`] sends their replies and closes them,
-//! [`held`] ends those whose client has left, and [`timeouts`] finds idle and slow ones. The
-//! reasons to close a session are in [`crate::clients::CutReason`].
+//! [`read_ahead`] pauses them, and [`timeouts`] finds idle and slow ones. [`departures`] and
+//! [`claims`] are for those whose client has left. The reasons to close a session are in
+//! [`crate::clients::CutReason`].
 
 pub(crate) mod acting;
 pub(crate) mod answers;
 pub(crate) mod backend;
+pub(crate) mod claims;
+pub(crate) mod departures;
 pub(crate) mod flags;
 pub(crate) mod gather;
-mod held;
 pub(crate) mod in_flight;
 mod io;
 pub(crate) mod lane;
 pub(crate) mod output;
 pub(crate) mod pool;
+mod read_ahead;
 mod reorder;
 pub(crate) mod session;
 mod timeouts;

@@ -124,6 +124,24 @@ impl Output {
         Some(Segment::Owned(std::mem::take(&mut self.tail)))
     }
 
+    /// The size of the segment that is taken next.
+    #[inline]
+    pub(crate) fn next_len(&self) -> usize {
+        self.full.front().map_or(self.tail.len(), |segment| segment.len())
+    }
+
+    /// Divides that segment into pieces of at most this size.
+    pub(crate) fn split_next(&mut self, pool: &mut Pool, bytes: usize) {
+        if self.next_len() > bytes
+            && let Some(segment) = self.take()
+        {
+            for piece in segment.chunks(bytes).rev() {
+                self.full.push_front(Segment::Owned(piece.to_vec()));
+            }
+            pool.put(segment);
+        }
+    }
+
     /// The bytes that have not been taken.
     pub(crate) fn queued(&self) -> impl Iterator<Item = &[u8]> {
         self.full.iter().map(|segment| &**segment).chain([&self.tail[..]])

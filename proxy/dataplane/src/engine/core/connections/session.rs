@@ -1,6 +1,5 @@
 //! One client's connection: its input, its requests in order and its output.
 
-use super::in_flight::since_us;
 use super::lane::Row;
 use super::output::Output;
 use super::pool::Pool;
@@ -57,6 +56,8 @@ pub(crate) enum Stall {
     Cache,
     /// Its user has reached a limit.
     Limit,
+    /// A client that has left has an earlier write to one of its keys.
+    Order,
 }
 
 /// Whether a session watches keys.
@@ -113,8 +114,10 @@ impl Window {
 /// The first window of a session.
 const WINDOW_START: u32 = 8;
 
-/// The replies to a full window should not have more bytes than this.
+/// The replies to a full window should not have more bytes than this. Those of a user with a
+/// limit on bytes wait in the proxy.
 const WINDOW_BYTES: u64 = 64 << 20;
+const PACED_WINDOW_BYTES: u64 = 4 << 20;
 
 /// One client's connection.
 #[derive(Debug)]
@@ -153,8 +156,6 @@ pub(crate) struct Session {
     pub(crate) opened_s: u32,
     pub(crate) active_s: u32,
     pub(crate) progress_s: u32,
-    /// When it was last read from, as [`InFlight::since_us`].
-    pub(crate) received_us: u32,
     /// Bytes read from the client, and sent to it.
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
@@ -201,7 +202,6 @@ impl Session {
             opened_s: now_s,
             active_s: now_s,
             progress_s: now_s,
-            received_us: 0,
             bytes_in: 0,
             bytes_out: 0,
             bytes_seen: 0,
@@ -231,7 +231,7 @@ impl Session {
     /// Counts bytes from the client, before they are run.
     #[inline(always)]
     pub(crate) fn count_received(&mut self, bytes: usize, now_us: u64) {
-        (self.active_s, self.received_us) = ((now_us / 1_000_000) as u32, since_us(now_us));
+        self.active_s = (now_us / 1_000_000) as u32;
         self.bytes_in += bytes as u64;
         self.flags.remove(Flags::SENT_LARGE);
         self.flags.set(Flags::ONE_READ, self.in_flight() == 0);
@@ -243,7 +243,9 @@ impl Session {
         let (head, before) = std::mem::replace(&mut self.window.since, (self.head, bytes));
         let replies = u64::from(self.head.wrapping_sub(head)).max(1);
         let per_reply = (bytes.saturating_sub(before) / replies).max(1);
-        let fits = u32::try_from(WINDOW_BYTES / per_reply).unwrap_or(u32::MAX).max(1);
+        let most =
+            if self.flags.contains(Flags::PACED) { PACED_WINDOW_BYTES } else { WINDOW_BYTES };
+        let fits = u32::try_from(most / per_reply).unwrap_or(u32::MAX).max(1);
         self.window.requests = fits.min(self.window.requests.saturating_mul(16)).min(max);
     }
 
@@ -303,7 +305,7 @@ impl Session {
     #[inline(always)]
     pub(crate) fn needs_more_than_sending(&self, bytes_max: usize) -> bool {
         self.stall != Stall::None
-            || self.flags.intersects(Flags::EOF | Flags::CLOSING | Flags::LEAVING)
+            || self.flags.intersects(Flags::EOF | Flags::DEAF | Flags::CLOSING | Flags::LEAVING)
             || self.reply_bytes() > bytes_max
     }
 
@@ -421,7 +423,7 @@ impl Session {
     /// Whether every request has been answered and every byte sent.
     #[inline]
     pub(crate) fn is_drained(&self) -> bool {
-        self.head == self.next && self.output.unsent() == 0
+        self.head == self.next && (self.output.unsent() == 0 || self.flags.contains(Flags::DEAF))
     }
 
     /// The bytes that were read and have not been run.

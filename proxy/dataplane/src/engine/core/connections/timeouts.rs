@@ -47,7 +47,8 @@ impl Core {
             }
             // A session that is waiting for a slot may be paused, and its client long
             // gone. Sessions must not pile up while a slot stays locked.
-            let stalled = !matches!(session.stall, Stall::None | Stall::Parked);
+            let stalled = !matches!(session.stall, Stall::None | Stall::Parked)
+                || session.flags.contains(Flags::EOF);
             let waits = unread || session.in_flight() > 0 || stalled;
             let listens = session.is_subscribed() || session.flags.contains(Flags::MONITOR);
             let recv =

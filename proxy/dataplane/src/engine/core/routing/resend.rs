@@ -239,17 +239,13 @@ impl Core {
     #[cold]
     pub(crate) fn resend(&mut self) {
         self.resends.is_due = false;
-        for (session, all) in std::mem::take(&mut self.resends.held) {
+        // A later session may be a retry.
+        let mut sessions = Vec::from_iter(std::mem::take(&mut self.resends.held));
+        sessions.sort_by_key(|(_, all)| all.first().map(|held| self.held_until(held)));
+        for (session, all) in sessions {
             let fates: Vec<Fate> = all.iter().map(|held| self.fate(session, held)).collect();
             let waiting = all.iter().zip(&fates).filter(|(_, fate)| matches!(fate, Fate::Wait));
             let until_us = waiting.map(|(held, _)| self.held_until(held)).min();
-            // A read of a lost replica that can go on at once has not been held.
-            let is_held = until_us.is_some() || all.iter().any(|held| !held.origin.is_replica);
-            if is_held && self.has_left(session) {
-                self.drop_waiting_input(session);
-                all.iter().for_each(|held| self.fail_held(held));
-                continue;
-            }
             if let Some(until_us) = until_us.filter(|until_us| self.now_us < *until_us) {
                 self.wake_parked_at(until_us);
                 self.resends.held.insert(session, all);
@@ -285,6 +281,9 @@ impl Core {
         let origin = &held.origin;
         let own = self.slots_of(&held.unit, origin.database);
         let slots = if own.is_empty() { origin.slots } else { own };
+        if self.departures.failed_master(session, &slots).is_some() {
+            return Fate::Fail;
+        }
         let server = match self.routes.locate(&slots) {
             Location::At(server) => server,
             Location::Nowhere(_, NoRoute::Parked) => return Fate::Wait,

@@ -12,7 +12,7 @@ use crate::engine::core::event::Lost;
 use crate::engine::core::routing::resend::Errors;
 use crate::engine::core::{Core, Event, InFlight, Kind, Role, Stall, State};
 use crate::engine::effect::Effect;
-use crate::ids::{BackendId, SessionId};
+use crate::ids::BackendId;
 use crate::resp::encode;
 use codis_conventions::errors::ErrorClass;
 use std::cmp::Reverse;
@@ -167,25 +167,10 @@ impl Core {
         self.note_outage(backend);
         self.note_abandoned(backend, was_ready);
         let lost = self.drop_requests(backend, was_ready, reason);
-        let waiting = self.end_throttle(backend);
-        self.end_left_sessions(&lost, &waiting);
+        self.end_throttle(backend);
+        self.note_lost_master(backend);
         self.emit(Event::Lost(lost));
         self.wake_waiters(backend);
-    }
-
-    /// Requests that have waited behind those for a master that hangs were held too. They must not
-    /// go to its successor if their client has left.
-    fn end_left_sessions(&mut self, lost: &Lost, waiting: &[SessionId]) {
-        let source = &self.backends[lost.backend];
-        let askers = lost.requests.iter().filter_map(|entry| self.session_of(entry));
-        let sessions = askers.chain(source.waiters.iter().chain(waiting).copied());
-        let left: Vec<SessionId> = sessions.filter(|session| self.has_left(*session)).collect();
-        if !left.is_empty()
-            && (!source.replica || !self.slots_in_flight_at(lost.backend).is_empty())
-            && (self.master_of(lost.backend).is_none() || self.may_fail_over(lost.backend))
-        {
-            left.into_iter().for_each(|session| self.drop_waiting_input(session));
-        }
     }
 
     /// Takes the requests of a lost connection, except those that are sent again.

@@ -1,9 +1,9 @@
 //! Requests that wait for a failover.
 //!
 //! While a master is down and a replica can take over, a request for it stays in its session's
-//! input, like one for a locked slot, and [ends with its client](super::super::connections::held).
-//! It is offered again when the topology changes, when the master is back, or when the master
-//! has been down for `failover_wait`. From then on, requests fail at once.
+//! input, like one for a locked slot. It is offered again when the topology changes, when the
+//! master is back, or when the master has been down for `failover_wait`. From then on, requests
+//! fail at once.
 //!
 //! Requests that were already written to a connection are
 //! [sent again](crate::engine::core::routing::resend) where that is safe. Those on a dedicated
@@ -16,7 +16,7 @@ use crate::engine::core::servers::requests::enlist;
 use crate::engine::core::{Core, Flow, Lane, Role, Stall};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::read;
-use crate::topology::Address;
+use crate::topology::{Address, GroupIndex};
 use std::collections::BTreeMap;
 
 /// What waits for failovers, apart from the list of parked sessions.
@@ -71,6 +71,12 @@ impl Core {
             && !topology.rules.manual_failover
             && !target.is_refused
             && group.is_none_or(|group| group.has_replicas && !group.tenure.is_stranded)
+    }
+
+    /// Whether a group's master has not answered since a connection to it was lost.
+    pub(crate) fn has_outage(&self, group: GroupIndex) -> bool {
+        let master = self.routes.master(group).map(|it| &self.routes.servers[usize::from(it)]);
+        master.is_some_and(|master| master.health.outage.since_us.is_some())
     }
 
     /// Until when requests wait for a backend that has no connection. `None` if they fail at once.

@@ -29,9 +29,8 @@ pub(crate) fn enlist(
             let waiter = sessions.get(*waiter);
             waiter.is_some_and(|waiter| waiter.stall != Stall::None)
         };
-        list.retain(waits);
-        list.sort_unstable();
-        list.dedup();
+        let mut seen = ahash::AHashSet::new();
+        list.retain(|waiter| waits(waiter) && seen.insert(*waiter));
     }
     list.push(session);
 }

@@ -169,6 +169,11 @@ impl Blocking {
         Spread::is_served(id, keys).then(|| self.block_apart(core, session, slots, &spread))
     }
 
+    /// Whether a session's next request has blocked before, and is on its way to another server.
+    pub(crate) fn has_waited(&self, session: SessionId) -> bool {
+        self.requests.get(&session).is_some_and(|blocked| blocked.carried)
+    }
+
     /// Continues the session's next request if it was offered before. Returns `None` if it has to
     /// be sent.
     pub(crate) fn continue_wait(

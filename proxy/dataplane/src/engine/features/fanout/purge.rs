@@ -1,8 +1,8 @@
 //! FLUSHDB and FLUSHALL at one of several nodes, which must leave the keys of the others.
 //!
 //! No server knows the nodes' slots. So the node scans all groups, in the same passes as
-//! [SCAN](super::scan), and deletes its keys page by page. It stops if its client leaves, because
-//! it would then delete keys that the client believes to be newer than the flush.
+//! [SCAN](super::scan), and deletes its keys page by page. Like any write, it goes on if its client
+//! leaves. Later writes of that user on this shard wait for its end.
 
 use super::cursor::{Cursor, Pass};
 use super::scan::{is_in, is_shown, scanned};
@@ -102,7 +102,7 @@ impl FanOuts {
             return self.end_fan(core, fan, b"+OK\r\n");
         };
         let Fan { session, lane, .. } = self.fans[fan as usize];
-        if !core.is_open(session) || core.sessions[session].flags.contains(Flags::GAVE_UP) {
+        if !core.is_open(session) {
             return self.end_fan(
                 core,
                 fan,

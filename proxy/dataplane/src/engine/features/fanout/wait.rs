@@ -105,7 +105,6 @@ impl FanOuts {
         match ready.map(|ready| !ready.contains(&false)) {
             Ok(true) => self.join_lines(core, fan, &masters, (wait.wants, wait.due_us)),
             Ok(false) if core.has_left(session) => {
-                core.drop_waiting_input(session);
                 self.end_fan(core, fan, &wait.wants.none().reply());
             }
             Ok(false) => self.suspended.push((fan, core.now_us)),

@@ -54,11 +54,30 @@ impl Bucket {
         self.tokens
     }
 
-    /// Takes tokens, or returns some.
+    /// Takes tokens.
     #[inline]
     pub(super) fn take(&mut self, tokens: f64) {
         self.tokens -= tokens;
         self.taken += tokens;
+    }
+
+    /// Takes tokens if it has enough, and returns whether it had.
+    #[inline]
+    pub(super) fn try_take(&mut self, tokens: f64) -> bool {
+        let has_enough = self.tokens >= tokens;
+        if has_enough {
+            self.take(tokens);
+        }
+        has_enough
+    }
+
+    /// Takes over the balance of a session. The bucket never owes more than it holds.
+    pub(super) fn settle(&mut self, balance: f64) {
+        self.tokens = (self.tokens + balance).max(-self.limit * self.share * DEPTH_S);
+    }
+
+    pub(super) fn has_limit(&self) -> bool {
+        self.limit > 0.0
     }
 
     fn is_empty(&self) -> bool {

@@ -15,7 +15,7 @@ use codis_proto::link::v1::{Demand, Shares, UserDemand};
 use codis_proto::meta::v1::UserLimits;
 use rates::Rates;
 use seats::Seats;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A shard's share of one user's limits.
 #[derive(Debug)]
@@ -51,6 +51,14 @@ impl Quota {
         }
     }
 
+    /// Makes a time no later than its next turn.
+    #[inline]
+    fn advance(&self, due_us: &mut Option<u64>, now_us: u64) {
+        if self.rates.has_waiting() {
+            *due_us = Some(self.due_us(now_us).min(due_us.unwrap_or(u64::MAX)));
+        }
+    }
+
     fn due_us(&self, now_us: u64) -> u64 {
         self.rates.due_us(now_us).min(self.seats.as_ref().map_or(u64::MAX, Seats::due_us))
     }
@@ -67,16 +75,13 @@ impl Quotas {
             if let Some(seats) =
                 quota.seats.take_if(|_| limits.is_none_or(|it| it.connections == 0))
             {
-                woken.extend(seats.waiting);
+                woken.extend(BTreeSet::from_iter(seats.waiting));
                 self.seated.retain(|_, of| of != user);
             }
-            while limits.is_none()
-                && let Some(session) = quota.rates.next(core, *user)
-            {
-                woken.push(session);
+            if limits.is_none() {
+                woken.extend(quota.rates.release_all(core));
             }
         }
-        woken.sort_unstable();
         core.wake(woken, Stall::Limit);
         self.users.retain(|user, _| limited.contains_key(user));
         for (user, limits) in limited {
@@ -103,10 +108,11 @@ impl Quotas {
     #[inline]
     pub(crate) fn mark(&self, core: &mut Core, session: SessionId) -> bool {
         let target = &mut core.sessions[session];
-        let is_limited =
-            target.flags.contains(Flags::AUTHENTICATED) && self.users.contains_key(&target.user);
-        target.flags.set(Flags::LIMITED, is_limited);
-        is_limited
+        let applies = target.flags & (Flags::AUTHENTICATED | Flags::URGENT) == Flags::AUTHENTICATED;
+        let quota = self.users.get(&target.user).filter(|_| applies);
+        target.flags.set(Flags::LIMITED, quota.is_some());
+        target.flags.set(Flags::PACED, quota.is_some_and(|quota| quota.rates.bytes.has_limit()));
+        quota.is_some()
     }
 
     /// A session has logged in, or has been reset.
@@ -118,6 +124,7 @@ impl Quotas {
         let was_limited = target.flags.contains(Flags::LIMITED);
         if was_queued {
             self.users.values_mut().for_each(|quota| quota.rates.forget(session));
+            core.after_output(session);
         }
         let is_limited = self.mark(core, session);
         if !is_limited || self.seated.get(&session).is_some_and(|of| *of != user) {
@@ -149,9 +156,9 @@ impl Quotas {
         if self.seated.get(&session).is_some_and(|of| *of != user) {
             self.leave(core, session);
         }
-        let Some(seats) = self.users.get_mut(&user).and_then(|it| it.seats.as_mut()) else {
-            return true;
-        };
+        let seats = self.users.get_mut(&user).and_then(|it| it.seats.as_mut());
+        // A client that has left is no connection any more.
+        let Some(seats) = seats.filter(|_| !core.has_left(session)) else { return true };
         self.seated.insert(session, user);
         if seats.take(session) {
             return true;
@@ -167,50 +174,61 @@ impl Quotas {
         let Some(quota) = self.users.get_mut(&core.sessions[session].user) else {
             return usize::MAX;
         };
-        let lacks_seat = quota.seats.as_ref().is_some_and(|seats| !seats.taken.contains(&session));
+        let lacks_seat = quota.seats.as_ref().is_some_and(|seats| !seats.taken.contains(&session))
+            && !core.has_left(session);
         if lacks_seat || quota.rates.has_waiting() && self.turn != Some(session) {
             return 0;
         }
         quota.rates.room(core.now_us)
     }
 
-    /// Makes a session without room wait. Returns `false` if it only had to take a free seat.
+    /// Makes a session wait unless a request of this size may run now. Returns whether it waits.
     #[cold]
-    pub(crate) fn hold(&mut self, core: &mut Core, session: SessionId) -> bool {
+    pub(crate) fn hold(&mut self, core: &mut Core, session: SessionId, bytes: usize) -> bool {
         let user = core.sessions[session].user;
         if !self.seat(core, session, user) {
             return true;
         }
-        if self.room(core, session) > 0 {
+        let has_room = self.room(core, session) > 0;
+        let Some(quota) = self.users.get_mut(&user) else { return false };
+        if has_room && quota.rates.reserve(session, bytes, core.now_us) {
             return false;
         }
-        if let Some(quota) = self.users.get_mut(&user) {
-            quota.rates.hold(core, session);
-            self.due_us = Some(quota.due_us(core.now_us).min(self.due_us.unwrap_or(u64::MAX)));
-        }
+        quota.rates.hold(core, session, bytes);
+        quota.advance(&mut self.due_us, core.now_us);
         true
     }
 
-    /// Counts requests of a user that have run.
+    /// Counts requests that a session has run as this user.
     #[inline]
-    pub(crate) fn charge(&mut self, user: u16, requests: u32, bytes: usize) {
-        if let Some(quota) = self.users.get_mut(&user) {
-            quota.rates.charge(requests, bytes);
+    pub(crate) fn charge(
+        &mut self,
+        core: &mut Core,
+        (session, user): (SessionId, u16),
+        requests: u32,
+        bytes: usize,
+    ) {
+        let Some(quota) = self.users.get_mut(&user) else { return };
+        quota.rates.requests.take(requests.into());
+        // The last of them may have been a login.
+        match core.sessions[session].user == user {
+            true => quota.rates.charge(core, session, bytes),
+            false => quota.rates.bytes.settle(-(bytes as f64)),
         }
+        quota.advance(&mut self.due_us, core.now_us);
     }
 
-    /// Counts bytes that were sent to a session. Messages to listeners are left out, because
-    /// nothing could slow them down.
-    #[inline]
-    pub(crate) fn on_sent(&mut self, core: &Core, session: SessionId, bytes: usize) {
-        if !self.users.is_empty()
-            && let Some(target) = core.sessions.get(session)
-            && target.flags & (Flags::LIMITED | Flags::SUBSCRIBED | Flags::MONITOR)
-                == Flags::LIMITED
-            && let Some(quota) = self.users.get_mut(&target.user)
-        {
-            quota.rates.charge_replies(bytes);
-        }
+    /// Counts the next output of a session with [`Flags::PACED`], and returns whether it may be sent
+    /// now. Messages to listeners are left out, because nothing could slow them down.
+    pub(crate) fn admit_output(&mut self, core: &mut Core, session: SessionId) -> bool {
+        let target = &core.sessions[session];
+        let listens = target.flags.intersects(Flags::SUBSCRIBED | Flags::MONITOR);
+        let Some(quota) = self.users.get_mut(&target.user).filter(|_| !listens) else {
+            return true;
+        };
+        let is_admitted = quota.rates.admit_output(core, session);
+        quota.advance(&mut self.due_us, core.now_us);
+        is_admitted
     }
 
     /// When [`Quotas::due`] has work; `u64::MAX` for never.
@@ -223,14 +241,14 @@ impl Quotas {
     pub(crate) fn due(&mut self, core: &mut Core) -> Vec<u16> {
         for (user, quota) in &mut self.users {
             quota.seats.iter_mut().for_each(|seats| seats.serve(core, *user));
+            quota.rates.begin_round();
         }
         self.users.iter().filter(|(_, it)| it.rates.has_waiting()).map(|(user, _)| *user).collect()
     }
 
     /// The next session of a user that may run now. It is to be resumed at once.
     pub(crate) fn next_turn(&mut self, core: &mut Core, user: u16) -> Option<SessionId> {
-        let rates = self.users.get_mut(&user).map(|quota| &mut quota.rates);
-        self.turn = rates.and_then(|it| (it.room(core.now_us) > 0).then(|| it.next(core, user))?);
+        self.turn = self.users.get_mut(&user).and_then(|quota| quota.rates.next(core, user));
         self.turn
     }
 

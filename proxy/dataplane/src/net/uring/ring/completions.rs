@@ -180,7 +180,7 @@ impl<B: StableBytes> Ring<B> {
             return;
         }
         if result < 0 && !is_passing(result) {
-            return on_event(Event::Failed { user, error: os_error(result) });
+            return on_event(Event::of_failed_send(user, os_error(result)));
         }
         let bytes = result.max(0) as usize;
         let Some((buffer, sent)) = &mut socket.sending else { return };

@@ -148,7 +148,7 @@ impl Core {
     }
 
     /// Whether a connection has requests for a master that a failover replaces, or has replaced.
-    fn is_replaced(&self, backend: BackendId) -> bool {
+    pub(crate) fn is_replaced(&self, backend: BackendId) -> bool {
         let target = &self.backends[backend];
         let mut groups = self.routes.topology.groups.iter();
         match groups.find(|group| group.master == target.address) {

@@ -24,9 +24,14 @@ impl Queue {
         self.waiting.iter().map(|(session, _)| *session)
     }
 
-    /// The session that has waited longest, and since when.
-    pub(super) fn oldest(&self) -> Option<(SessionId, u64)> {
-        self.waiting.front().copied()
+    /// The sessions that have waited at least since this time, the oldest first.
+    pub(super) fn since(&self, at_us: u64) -> impl Iterator<Item = SessionId> {
+        self.waiting.iter().take_while(move |it| it.1 <= at_us).map(|(session, _)| *session)
+    }
+
+    /// The time after which clients give up, if one has just done so.
+    pub(super) fn timeout_us(&self, now_us: u64) -> Option<u64> {
+        Some(self.timeout.filter(|(_, at_us)| now_us < at_us + REMEMBERED_US)?.0)
     }
 
     pub(super) fn push(&mut self, session: SessionId, now_us: u64) {
@@ -34,10 +39,9 @@ impl Queue {
     }
 
     pub(super) fn pop(&mut self, now_us: u64) -> Option<SessionId> {
-        let (_, since_us) = self.oldest()?;
-        let timeout = self.timeout.filter(|(_, at_us)| now_us < at_us + REMEMBERED_US);
-        let place = match timeout {
-            Some((timeout_us, _)) if now_us - since_us < 2 * timeout_us => {
+        let (_, since_us) = *self.waiting.front()?;
+        let place = match self.timeout_us(now_us) {
+            Some(timeout_us) if now_us - since_us < 2 * timeout_us => {
                 let is_hopeless = |(_, since_us): &(_, u64)| now_us - since_us > timeout_us / 2;
                 self.waiting.partition_point(is_hopeless).min(self.waiting.len() - 1)
             }
@@ -46,10 +50,10 @@ impl Queue {
         self.waiting.remove(place).map(|(session, _)| session)
     }
 
-    /// Returns whether the session was waiting.
-    pub(super) fn remove(&mut self, session: SessionId) -> bool {
-        let place = self.sessions().position(|other| other == session);
-        place.and_then(|place| self.waiting.remove(place)).is_some()
+    /// Returns since when the session was waiting, if it was.
+    pub(super) fn remove(&mut self, session: SessionId) -> Option<u64> {
+        let place = self.waiting.iter().rposition(|(other, _)| *other == session)?;
+        Some(self.waiting.remove(place)?.1)
     }
 
     /// A client has given up after this time.

@@ -1,0 +1,271 @@
+//! A write keeps its place after its client has left.
+//!
+//! That client may repeat the write on a new connection, with a newer value. So a session whose
+//! client leaves *claims* the keys that it has yet to write. Later writes of the same user to these
+//! keys wait for it. Other keys and other users never do, because the session may wait for long.
+//!
+//! A write that has been sent needs no claim against requests on the same server connection. Those
+//! on others wait for its reply, whatever their keys: the proxy may no longer have its bytes.
+//!
+//! A session waits only for earlier claims, so no wait is circular or endless.
+
+use crate::command::{self, CommandId, ids};
+use crate::engine::core::{Backend, Core, Flags, Flow, InFlight, Session, Stall};
+use crate::ids::{BackendId, SessionId};
+use crate::resp::request::{Parsed, Progress, parse};
+use crate::resp::{Request, encode, inline};
+use std::collections::BTreeMap;
+
+/// What a write concerns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Claim {
+    /// The key with this checksum, in any database.
+    Key(u32),
+    Everything,
+    /// The connection of a write in flight. These come last in the order.
+    Connection(BackendId),
+}
+
+impl Claim {
+    /// Adds those of a request. `id` is `None` for a command that the table lacks.
+    pub(crate) fn add(all: &mut Vec<Self>, id: Option<CommandId>, request: &Request<'_>) {
+        let mut keys = Vec::new();
+        match id {
+            Some(ids::FLUSHALL | ids::FLUSHDB | ids::SWAPDB) => return all.push(Self::Everything),
+            Some(id) if id == ids::EXEC || !command::may_write(id) => return,
+            // A request whose keys cannot be found does not run.
+            Some(id) => _ = command::keys(id, request, &mut keys),
+            None => {}
+        }
+        // Modules have their key there. For a script without keys, it is the script.
+        if keys.is_empty() && request.len() > 1 {
+            keys.push(1);
+        }
+        all.extend(keys.iter().map(|at| Self::Key(crc32fast::hash(request.arg(*at as usize)))));
+    }
+}
+
+/// A session with claims.
+#[derive(Debug, Default)]
+struct Holder {
+    /// The number of its place.
+    number: u64,
+    claims: Vec<Claim>,
+    /// It has sent all its writes.
+    is_sent: bool,
+    /// All but this many bytes of its input are known to have run.
+    bytes_left: usize,
+    /// The sessions that wait for it, and how far it was when they were last woken.
+    followers: Vec<SessionId>,
+    progress: Option<(u32, usize)>,
+}
+
+/// A session's place in the order.
+#[derive(Debug, Clone, Copy)]
+struct Place {
+    number: u64,
+    /// It is valid for this request, and until the session has received more than this.
+    sequence: u32,
+    bytes_in: u64,
+}
+
+/// See the module documentation.
+#[derive(Debug, Default)]
+pub(crate) struct Claims {
+    /// With the number of the holder's place. The value has the holder, and how many bytes of its
+    /// input follow the last such write.
+    index: BTreeMap<(Claim, u64), (SessionId, usize)>,
+    holders: BTreeMap<SessionId, Holder>,
+    places: BTreeMap<SessionId, Place>,
+    next: u64,
+}
+
+impl Claims {
+    #[inline(always)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.holders.is_empty()
+    }
+
+    /// The connections that are claimed.
+    pub(crate) fn connections(&self) -> impl Iterator<Item = BackendId> {
+        let after = |claim: Claim| match self.index.range((claim, u64::MAX)..).next()? {
+            ((Claim::Connection(backend), _), _) => Some(*backend),
+            _ => None,
+        };
+        std::iter::successors(after(Claim::Everything), move |it| after(Claim::Connection(*it)))
+    }
+
+    /// For the engine's audit: whether a session waits here, and will be woken.
+    pub(crate) fn is_waiting(&self, session: SessionId) -> bool {
+        self.holders.values().any(|holder| holder.followers.contains(&session))
+    }
+}
+
+impl Core {
+    /// Calls `visit` with each complete request in a session's input, as for [`Claim::add`], and
+    /// with the number of bytes behind it.
+    pub(crate) fn waiting_requests(
+        &self,
+        session: SessionId,
+        mut visit: impl FnMut(Option<CommandId>, &Request<'_>, usize),
+    ) {
+        let (mut rest, mut progress) =
+            (self.sessions[session].waiting_input(), Progress::default());
+        let mut resolve =
+            |request: Request<'_>, behind| visit(command::resolve(&request).ok(), &request, behind);
+        while !rest.is_empty() {
+            let len = match parse(rest, &mut progress, &self.settings.limits) {
+                Parsed::Complete(len) => {
+                    resolve(Request::new(&rest[..len], &progress.args), rest.len() - len);
+                    len
+                }
+                Parsed::Inline(len) => {
+                    let Ok(words) = inline::split(&rest[..len]) else { return };
+                    let words = Vec::from_iter(words.iter().map(Vec::as_slice));
+                    if !words.is_empty() {
+                        let (bytes, args) = encode::request_with_args(&words);
+                        resolve(Request::new(&bytes, &args), rest.len() - len);
+                    }
+                    len
+                }
+                Parsed::Empty(len) => len,
+                Parsed::Incomplete | Parsed::Invalid(_) => return,
+            };
+            rest = &rest[len..];
+            progress.clear();
+        }
+    }
+
+    /// Whether anything but replies would be lost if a session ended now.
+    pub(crate) fn has_writes_left(&self, session: SessionId) -> bool {
+        let target = &self.sessions[session];
+        // The last request may have further steps.
+        let mut writes = target.in_flight() > 0 && command::may_write(target.last_command)
+            || self.claims.holders.contains_key(&session)
+            || target.elements.left > 0
+            || self.resends.has_requests_of(session);
+        self.waiting_requests(session, |id, _, _| writes |= !id.is_some_and(command::is_read_only));
+        writes
+    }
+
+    fn has_write_in_flight(&self, session: SessionId, target: &Backend) -> bool {
+        let is_write = |entry: &InFlight| {
+            self.session_of(entry) == Some(session) && command::may_write(entry.command)
+        };
+        // A blocked request waits for later writes.
+        target.lease.patience_us == 0 && target.in_flight.iter().rev().any(is_write)
+    }
+
+    fn place(&mut self, session: SessionId, number: u64) {
+        let Session { next: sequence, bytes_in, .. } = self.sessions[session];
+        self.claims.places.insert(session, Place { number, sequence, bytes_in });
+    }
+
+    /// Gives a session whose client has left the last place. It claims what its input writes, and
+    /// `begun` for earlier requests that have yet to be sent. Returns the number of claims.
+    pub(crate) fn claim(&mut self, session: SessionId, begun: &[Claim]) -> usize {
+        let bytes = self.sessions[session].waiting_input().len();
+        let (mut all, mut own) = (Vec::from_iter(begun.iter().map(|it| (*it, bytes))), Vec::new());
+        self.waiting_requests(session, |id, request, behind| {
+            Claim::add(&mut own, id, request);
+            all.extend(own.drain(..).map(|claim| (claim, behind)));
+        });
+        let (number, count) = (self.claims.next, all.len());
+        self.claims.next += 1;
+        self.place(session, number);
+        self.add_holder(session, number, all);
+        count
+    }
+
+    fn add_holder(&mut self, session: SessionId, number: u64, mut all: Vec<(Claim, usize)>) {
+        let is_sent = all.is_empty();
+        if self.sessions[session].in_flight() > 0 {
+            let used = self.backends.iter().filter(|it| self.has_write_in_flight(session, it.1));
+            all.extend(used.map(|(backend, _)| (Claim::Connection(backend), 0)));
+        }
+        if all.is_empty() {
+            return;
+        }
+        all.sort_unstable();
+        all.dedup_by_key(|(claim, _)| *claim);
+        let claims = all.iter().map(|(claim, _)| *claim).collect();
+        self.claims
+            .index
+            .extend(all.iter().map(|(it, behind)| ((*it, number), (session, *behind))));
+        let holder =
+            Holder { number, claims, is_sent, bytes_left: usize::MAX, ..Holder::default() };
+        self.claims.holders.insert(session, holder);
+    }
+
+    /// Makes a session's next request wait if it concerns an earlier claim.
+    pub(crate) fn await_claims(&mut self, session: SessionId, own: &[Claim]) -> Option<Flow> {
+        let (Claims { index, holders, places, next }, target) =
+            (&self.claims, &self.sessions[session]);
+        let is_valid = |it: &&Place| it.sequence == target.next || it.bytes_in == target.bytes_in;
+        let number = places.get(&session).filter(is_valid).map_or(*next, |place| place.number);
+        let ahead = |(&(claim, place), &(holder, behind)): (&(Claim, u64), &(SessionId, usize))| {
+            let Session { user, flags, .. } = self.sessions[holder];
+            let is_ahead = place < number
+                && user == target.user
+                && flags.contains(Flags::AUTHENTICATED)
+                && match claim {
+                    Claim::Connection(it) => {
+                        self.has_write_in_flight(holder, self.backends.get(it)?)
+                    }
+                    Claim::Key(_) | Claim::Everything => holders[&holder].bytes_left > behind,
+                };
+            is_ahead.then_some(holder)
+        };
+        // It follows the last one, so that each holder has few followers.
+        let last = |claim: &Claim| index.range((*claim, 0)..(*claim, number)).rev().find_map(ahead);
+        let holder = match own.contains(&Claim::Everything) {
+            true => index.iter().find_map(ahead),
+            false => own.iter().chain([&Claim::Everything]).find_map(last),
+        }?;
+        self.claims.holders.get_mut(&holder)?.followers.push(session);
+        self.place(session, number);
+        self.sessions[session].stall = Stall::Order;
+        Some(Flow::Wait)
+    }
+
+    /// Ends the claims that a session no longer needs, after it has run requests or got a reply.
+    pub(super) fn review_claims(&mut self, session: SessionId) {
+        let target = &self.sessions[session];
+        let holder = self.claims.holders.get_mut(&session);
+        let Some(holder) = holder.filter(|_| !target.flags.contains(Flags::RUNNING)) else {
+            return;
+        };
+        if target.in_flight() == 0 && !target.has_state() {
+            holder.bytes_left = target.waiting_input().len();
+        }
+        let is_done = match target.stall {
+            _ if holder.is_sent => target.in_flight() == 0,
+            Stall::None => true,
+            // Others must not wait for a client that does not read.
+            Stall::Output => !target.flags.intersects(Flags::PACED | Flags::DEAF),
+            _ => false,
+        };
+        let progress = (target.head, holder.bytes_left);
+        if is_done {
+            let number = holder.number;
+            self.remove_holder(session);
+            self.add_holder(session, number, Vec::new());
+        } else if holder.progress.replace(progress) != Some(progress) {
+            let followers = std::mem::take(&mut holder.followers);
+            self.wake(followers, Stall::Order);
+        }
+    }
+
+    fn remove_holder(&mut self, session: SessionId) {
+        let Some(holder) = self.claims.holders.remove(&session) else { return };
+        for claim in holder.claims {
+            self.claims.index.remove(&(claim, holder.number));
+        }
+        self.wake(holder.followers, Stall::Order);
+    }
+
+    pub(super) fn end_claims(&mut self, session: SessionId) {
+        self.claims.places.remove(&session);
+        self.remove_holder(session);
+    }
+}

@@ -1,0 +1,150 @@
+//! Clients that leave while their requests wait.
+
+use super::silence::patient;
+use super::users::{shop, shop_with_rate};
+use super::*;
+use codis_proto::meta::v1 as pb;
+
+/// Makes requests wait, or ends that.
+type Step = fn(&mut Rig);
+
+fn lock(rig: &mut Rig, is_locked: bool) {
+    let mut topology = Topology::clone(&rig.engine.core.routes.topology);
+    topology.epoch += 1;
+    topology.slots.iter_mut().for_each(|slot| slot.locked = is_locked);
+    rig.engine.on_topology(&Arc::new(topology));
+}
+
+fn limit(rig: &mut Rig) {
+    rig.has_users(&[pb::UserEdit { name: "default".into(), ..shop_with_rate(10) }, shop()]);
+    rig.runs(&["PING"; 10]);
+}
+
+fn silence(rig: &mut Rig) {
+    rig.ask(GET);
+    rig.to(1_000_000);
+}
+
+const WAITS: [(&str, Step, Step); 5] = [
+    ("its own window", |_| {}, |_| {}),
+    ("a backup", |rig| rig.engine.hold_writes(1, 900_000), |rig| _ = rig.engine.release_writes(1)),
+    ("a move or a promotion", |rig| lock(rig, true), |rig| lock(rig, false)),
+    ("a limit", limit, |_| {}),
+    ("a silent server", silence, |_| {}),
+];
+
+impl Rig {
+    /// Lets the server work for this many tenths of a second, and returns the start of each SET. It
+    /// reads its shared connection first.
+    fn sets(&mut self, tenths: u64) -> Vec<String> {
+        let mut all = Vec::new();
+        for _ in 0..tenths {
+            self.turn();
+            for backend in Vec::from_iter(self.engine.core.backends.iter().map(|it| it.0)) {
+                for mut line in self.lines(backend) {
+                    let time = "*2\r\n$1\r\n1\r\n$1\r\n0\r\n";
+                    self.says(backend, if line == "TIME" { time } else { "+OK\r\n" });
+                    line.truncate("SET k old".len());
+                    all.extend(line.strip_prefix("SET ").map(str::to_owned));
+                }
+            }
+            self.to(self.engine.core.now_us + 100_000);
+        }
+        all
+    }
+
+    /// A new client sends these requests, and its last byte a moment later.
+    fn leaves_after(&mut self, requests: &[&str]) -> SessionId {
+        self.next_client();
+        self.runs(requests);
+        self.to(self.engine.core.now_us + 20_000);
+        self.engine.on_client_eof(self.session);
+        self.turn();
+        self.session
+    }
+}
+
+#[test]
+fn writes_run_before_the_retry_whatever_they_wait_for() {
+    let large = format!("SET k old{}", "x".repeat(1 << 20));
+    for (reason, begin, end) in WAITS {
+        for (writes, is_reset) in [&["SET k old"; 20][..], &[&large]]
+            .into_iter()
+            .flat_map(|writes| [(writes, false), (writes, true)])
+        {
+            let mut rig = patient();
+            begin(&mut rig);
+            let first = rig.leaves_after(writes);
+            if is_reset {
+                rig.engine.on_client_deaf(first);
+            }
+            assert_eq!(rig.engine.departed(), 1, "{reason}");
+            rig.next_client();
+            rig.runs(&["SET k new"]);
+            end(&mut rig);
+            let expected = [vec!["k old"; writes.len()], vec!["k new"]].concat();
+            assert_eq!(rig.sets(30), expected, "{reason}");
+            rig.session = first;
+            let replies = if is_reset { 0 } else { writes.len() };
+            assert_eq!(rig.replies(), "+OK\r\n".repeat(replies), "{reason}");
+            assert!(!rig.engine.is_open(first) && rig.engine.core.claims.is_empty(), "{reason}");
+        }
+    }
+}
+
+#[test]
+fn other_keys_and_other_users_do_not_wait_for_a_client_that_has_left() {
+    let mut rig = patient();
+    limit(&mut rig);
+    rig.leaves_after(&[&["SET l old"][..], &["SET k old"; 100]].concat());
+    for requests in [&["SET l own"][..], &["AUTH shop any", "SET k its"], &["SET k new"]] {
+        rig.next_client();
+        rig.runs(requests);
+    }
+    let mut others = rig.sets(10);
+    others.retain(|set| set != "k old");
+    assert_eq!(others, ["l old", "k its", "l own"]);
+}
+
+#[test]
+fn client_pause_drops_the_requests_of_a_client_that_has_left() {
+    let mut rig = patient();
+    rig.engine.pause_clients(500_000, false);
+    let session = rig.leaves_after(&["SET k old", "SET l old"]);
+    assert!(!rig.engine.is_open(session));
+    assert_eq!(rig.sets(10), [""; 0]);
+}
+
+#[test]
+fn a_worker_that_leaves_while_its_key_moves_takes_no_element() {
+    let mut rig = patient();
+    rig.runs(&["BLPOP k 0"]);
+    let own = rig.only_dedicated("a:1");
+    rig.sent(own);
+    lock(&mut rig, true);
+    rig.says(own, "*-1\r\n");
+    rig.turn();
+    rig.engine.on_client_eof(rig.session);
+    rig.turn();
+    assert_eq!(rig.replies(), "*-1\r\n");
+}
+
+#[test]
+fn too_many_sessions_of_clients_that_have_left_end_without_losing_a_write() {
+    for begin in [limit, silence] {
+        let mut rig = patient();
+        rig.engine.core.settings.departed_max = 8;
+        begin(&mut rig);
+        let writes = Vec::from_iter((100..140).map(|number| format!("k {number}")));
+        for write in &writes {
+            rig.leaves_after(&[&format!("SET {write}")]);
+            for session in rig.engine.core.session_ids() {
+                if !rig.engine.is_open(session) {
+                    rig.engine.on_client_closed(session);
+                }
+            }
+            assert!(rig.engine.sessions() <= 10);
+        }
+        assert_eq!(rig.sets(30), writes);
+    }
+}
