@@ -4,6 +4,7 @@
 use super::{Received, Status};
 use crate::control::state::State;
 use codis_dataplane::messages::ShardMessage;
+use codis_proto::link::v1::Shares;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -18,6 +19,7 @@ pub(super) async fn install(
     state: Arc<State>,
     mut received: watch::Receiver<Option<Received>>,
     mut status: watch::Receiver<Status>,
+    shares: watch::Sender<Shares>,
 ) {
     let (mut lost_at, mut was_cut_off) = (None, false);
     loop {
@@ -38,6 +40,10 @@ pub(super) async fn install(
         let is_cut_off = now >= due;
         if std::mem::replace(&mut was_cut_off, is_cut_off) != is_cut_off {
             state.shards.tell_all(|| ShardMessage::CutOff(is_cut_off));
+            if is_cut_off {
+                // Clients may have moved since the last division, so it takes equal shares.
+                shares.send_replace(Shares::default());
+            }
         }
         let changed = tokio::select! {
             changed = received.changed() => changed,

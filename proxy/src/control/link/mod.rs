@@ -292,7 +292,8 @@ impl Link {
         }
         tokio::spawn(self.setter.dialer.clone().follow(state.configs()));
         let received = self.shared.received.subscribe();
-        tokio::spawn(install::install(Arc::clone(state), received, self.status()));
+        let shares = self.shared.shares.clone();
+        tokio::spawn(install::install(Arc::clone(state), received, self.status(), shares));
         tokio::spawn(scripts::install(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(limits::divide(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(stats::report(Arc::clone(state), Arc::clone(&self.shared)));

@@ -46,3 +46,23 @@ fn one_proxy_can_have_all_connections_of_a_user_and_gives_them_up() {
         assert!(said.starts_with("ERR max number of clients reached"), "{said}");
     }
 }
+
+#[test]
+fn without_a_leader_an_idle_proxy_gets_an_equal_share() {
+    let mut bed = Bed::start(1);
+    bed.admin.run("user set shop on nopass +ping");
+    bed.admin.run("user limit shop --connections 4");
+    let log_in = |proxy: &Proxy, count: usize| {
+        let mut open = Vec::new();
+        eventually("they are admitted", || {
+            let mut client = proxy.client();
+            open.extend((client.run("AUTH shop any") == Value::ok()).then_some(client));
+            open.len() == count
+        });
+        open
+    };
+    let _busy = log_in(&bed.proxies[0], 4);
+    bed.group.members[0].kill();
+    let _moved = log_in(&bed.proxies[1], 2);
+    assert!(error(&mut bed.proxies[1].client(), "AUTH shop any").contains("max number"));
+}

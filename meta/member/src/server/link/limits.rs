@@ -1,6 +1,7 @@
 //! Divides the users' limits among the proxies, by the demand that they report.
 //!
-//! Nothing of this is stored. A proxy keeps its last shares until a leader sends others.
+//! Nothing of this is stored. A proxy keeps its shares during an election, and takes equal ones
+//! if it finds no leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
