@@ -68,7 +68,7 @@ bench-backup: ## Compare a backup and a restore with redis-cli --rdb and a serve
 bench-standby: ## Measure a standby's lag, its cost beside a continuous backup, and a switchover; five minutes
 	@scripts/bench-cluster.sh standby
 
-bench-overload: ## Compare an overloaded Redis with one behind a proxy, for clients that retry; three minutes
+bench-overload: ## Compare an overloaded Redis with one behind a proxy, for clients that retry; four minutes
 	@scripts/bench-cluster.sh overload
 
 bench-hot-keys: ## Compare one Redis with a proxy that caches hot keys; about seven minutes

@@ -46,6 +46,10 @@ const ELEMENTS: usize = 500_000;
 const SEARCH: [&str; 3] = ["LPOS", SLOW_KEY, "absent"];
 const NOT_FOUND: &[u8; 5] = b"$-1\r\n";
 
+/// A pipeline of this many GETs runs while this many clients search, and never give up.
+const PIPELINE: usize = 50;
+const BUSY_CLIENTS: usize = 20;
+
 /// The pause between two requests to the other group.
 const PROBE_PAUSE: Duration = Duration::from_millis(2);
 
@@ -136,6 +140,31 @@ fn beside_probe<T>(mut client: Client, work: impl FnOnce() -> T) -> (T, f64) {
     })
 }
 
+/// The mean time of a pipeline of cheap requests while other clients keep searching, in ms.
+fn cheap_pipeline_ms(address: &str, length: Duration, seed: u64) -> f64 {
+    let (mut client, pipeline) = (Client::connect(address), ["GET {list}:cheap"; PIPELINE]);
+    client.pipeline(&pipeline);
+    let (mut random, end) = (fastrand::Rng::with_seed(seed), Instant::now() + length);
+    let search = || {
+        let mut client = Client::connect(address);
+        while Instant::now() < end {
+            assert!(client.call(&SEARCH).is_null());
+        }
+    };
+    scope(|scope| {
+        (0..BUSY_CLIENTS).for_each(|_| _ = scope.spawn(search));
+        let (mut total, mut count) = (Duration::ZERO, 0);
+        while Instant::now() < end {
+            // It must not keep step with the server's loop.
+            sleep(Duration::from_millis(random.u64(10..100)));
+            let began = Instant::now();
+            assert!(client.pipeline(&pipeline).iter().all(Value::is_null));
+            (total, count) = (total + began.elapsed(), count + 1);
+        }
+        total.as_secs_f64() * 1000.0 / f64::from(count)
+    })
+}
+
 fn main() {
     let options = Options::parse();
     let length = Duration::from_secs(options.seconds);
@@ -193,4 +222,11 @@ fn main() {
             cluster.group.members[0].process().printed().matches("replaces its master").count();
         println!("| {load} × | {} | {failovers} |", [0, 1, 2, 3].map(cell).join(" | "));
     }
+    let alone = filled();
+    let round =
+        |seed| [alone.address(), proxy.address()].map(|it| cheap_pipeline_ms(&it, length, seed));
+    let rounds: Vec<[f64; 2]> = (0..options.rounds).map(round).collect();
+    let [direct, codis] = [0, 1].map(|column| median_of(rounds.iter().map(|it| it[column])));
+    println!("\n| With {BUSY_CLIENTS} busy clients | Direct, ms | Codis |\n|---|--:|--:|");
+    println!("| a pipeline of {PIPELINE} GETs | {direct:.0} | {codis:.0} |");
 }
