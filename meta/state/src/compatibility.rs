@@ -83,7 +83,7 @@ rows! {
     throttles_overload: bool = false, since V5 true,
         "an overloaded server"
         "it gets all requests at once, and `status` does not report it"
-        "its requests wait in the proxy, and are dropped if their client gives up";
+        "its requests wait in the proxy, and reads are refused if their client gives up";
     /// Whether replicas outside a group count for `write_acks`.
     counts_outside_replicas: bool = true, since V5 false,
         "replicas outside a group"
@@ -140,6 +140,11 @@ rows! {
         "a function library whose checks the leader has added"
         "`script_keys=refuse` only reports its keys of other servers, until it is loaded again"
         "`script_keys=refuse` refuses its keys of other servers";
+    /// Whether a node of the cluster port ends subscriptions to shard channels that it has lost.
+    ends_shard_subscriptions: bool = false, since V6 true,
+        "a shard channel whose slot gets another node of the cluster port"
+        "its subscriptions last, so a client that subscribes again gets messages twice"
+        "those of ioredis, valkey-glide and unnamed clients end, as in Redis Cluster";
 }
 
 /// The chart's hooks read the setting themselves, so this row has no value.

@@ -52,6 +52,9 @@ impl Engine {
         self.core.tags.list(&view.replicas);
         if let Some(change) = self.modes.on_view(&mut self.core, view) {
             self.pubsub.disconnect_deprived(&mut self.core, |it, slot| change.deprives(it, slot));
+            if self.core.compatibility().ends_shard_subscriptions() {
+                self.pubsub.end_moved(&mut self.core, |it, slot| change.ending(it, slot));
+            }
         }
         self.handle_events();
     }

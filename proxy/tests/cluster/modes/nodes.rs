@@ -409,3 +409,27 @@ fn a_change_of_functions_may_come_to_all_nodes_at_once_and_many_times() {
         }
     }
 }
+
+#[test]
+fn a_shard_subscription_ends_with_its_slot_if_the_library_subscribes_again() {
+    let (bed, mut nodes) = start(1);
+    let mut names = (0..).map(|number| format!("c{number}"));
+    let [kept, moved] = [0, 1].map(|node| names.find(|it| owner(it, 2) == node).expect("a name"));
+    let [mut following, mut closed, mut staying] =
+        ["GlidePy", "ioredis", "redis-py"].map(|library| {
+            let mut client = connect(nodes[0].cluster);
+            assert_eq!(client.run(&format!("CLIENT SETINFO LIB-NAME {library}")), Value::ok());
+            client.pipeline(&[&format!("SSUBSCRIBE {kept}"), &format!("SSUBSCRIBE {moved}")]);
+            client
+        });
+    join(&bed, &mut nodes, LONG_DRAIN);
+    let next =
+        |client: &mut Client| Vec::from_iter(client.read().items()[..2].iter().map(Value::text));
+    assert_eq!(next(&mut following), ["sunsubscribe", &moved]);
+    assert!(closed.is_closed());
+    for channel in [&moved, &kept] {
+        nodes[1].proxy.client().run(&format!("SPUBLISH {channel} m"));
+        assert_eq!(next(&mut staying), ["smessage", channel]);
+    }
+    assert_eq!(next(&mut following), ["smessage", &kept]);
+}

@@ -2,6 +2,7 @@
 //! sources.
 
 use crate::engine::core::Session;
+use crate::engine::features::pubsub::Ending;
 
 /// What a library can take.
 #[derive(Debug, Clone, Copy)]
@@ -18,6 +19,9 @@ pub(super) struct Library {
     pub(super) takes_smigrated: bool,
     /// After MOVED for a pattern, it asks the named node. redis-py fails, and node-redis asks any.
     pub(super) follows_patterns: bool,
+    /// What makes it subscribe to a shard channel again when the slot has another node. Without
+    /// that, it would silently miss all messages if its subscription ended.
+    pub(super) resubscribes: Option<Ending>,
     pub(super) follows: Follows,
     /// It keeps its nodes after CLUSTERDOWN, and has one connection to each. So the oldest node
     /// stands in for those that it lacks.
@@ -43,6 +47,7 @@ const OTHER: Library = Library {
     takes_ipv6: false,
     takes_smigrated: true,
     follows_patterns: true,
+    resubscribes: None,
     follows: Follows::Any,
     needs_cover: false,
     takes_port: true,
@@ -55,9 +60,10 @@ const PYTHON: Library = Library { follows_patterns: false, takes_port: false, ..
 
 /// By the start of the name in CLIENT SETINFO.
 const KNOWN: [(&str, Library); 7] = [
-    ("Glide", MULTIPLEXING),
+    ("Glide", Library { resubscribes: Some(Ending::Message), ..MULTIPLEXING }),
     ("go-redis", Library { takes_ipv6: true, ..OTHER }),
-    ("ioredis", MULTIPLEXING),
+    // Before version 6, it reads no slots after `sunsubscribe`.
+    ("ioredis", Library { resubscribes: Some(Ending::Close), ..MULTIPLEXING }),
     ("Lettuce", Library { follows: Follows::None, ..MULTIPLEXING }),
     ("node-redis", Library { takes_smigrated: false, follows_patterns: false, ..MULTIPLEXING }),
     ("redis-py", PYTHON),
@@ -67,7 +73,7 @@ const KNOWN: [(&str, Library); 7] = [
 impl Library {
     pub(super) fn of(target: &Session) -> Self {
         match target.identity.as_ref().map_or("", |identity| &identity.lib_name) {
-            "" => Self { follows: Follows::Older, ..OTHER },
+            "" => Self { follows: Follows::Older, resubscribes: Some(Ending::Message), ..OTHER },
             name => KNOWN.iter().find(|it| name.starts_with(it.0)).map_or(OTHER, |it| it.1),
         }
     }

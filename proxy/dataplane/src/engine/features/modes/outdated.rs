@@ -16,6 +16,7 @@ use super::libraries::{Follows, Library};
 use crate::clients::Port;
 use crate::cluster_slots::Share;
 use crate::engine::core::{Core, Session};
+use crate::engine::features::pubsub::Ending;
 use crate::ids::SessionId;
 use crate::peers::{Endpoint, View};
 use std::collections::{BTreeMap, VecDeque};
@@ -76,7 +77,7 @@ impl OldView {
     }
 }
 
-/// A change of the nodes, as subscribers to keyspace notifications are concerned.
+/// A change of the nodes, as far as subscribers are concerned.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Change {
     before: Share,
@@ -95,6 +96,11 @@ impl Change {
                 None if self.before == self.after => false,
                 None => self.unknown_from_s.is_some_and(|from_s| target.opened_s >= from_s),
             }
+    }
+
+    /// How a subscription to a shard channel in this slot ends, if it does.
+    pub(crate) fn ending(self, target: &Session, slot: u16) -> Option<Ending> {
+        Library::of(target).resubscribes.filter(|_| self.deprives(target, Some(slot)))
     }
 }
 

@@ -9,6 +9,15 @@ use crate::engine::core::{Core, Session};
 use crate::ids::SessionId;
 use crate::messages::Census;
 
+/// How a client learns that its subscription to a shard channel has ended.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Ending {
+    /// By `sunsubscribe`, as from Redis Cluster.
+    Message,
+    /// Its connection is closed.
+    Close,
+}
+
 impl PubSub {
     /// The channels or patterns that a census asks for, each with its number of subscribers.
     pub(crate) fn subscribers(&self, census: &Census) -> Vec<(Vec<u8>, u64)> {
@@ -51,6 +60,27 @@ impl PubSub {
                     (false, Some(subscriptions)) => subscriptions.is_deprived = true,
                     _ => core.cut(session, CutReason::NodesChanged),
                 }
+            }
+        }
+    }
+
+    /// Ends the subscriptions to shard channels that their clients make again at another node.
+    /// Each message would come twice otherwise. `ending` gets the channel's slot.
+    pub(crate) fn end_moved(
+        &mut self,
+        core: &mut Core,
+        ending: impl Fn(&Session, u16) -> Option<Ending>,
+    ) {
+        let topics = self.topics.iter().filter(|(_, topic)| topic.form == Form::Shard);
+        let all = topics.flat_map(|(index, topic)| {
+            let slot = key_slot(&topic.name);
+            topic.subscribers.iter().map(move |session| (*session, index as u32, slot))
+        });
+        for (session, topic, slot) in Vec::from_iter(all) {
+            match ending(&core.sessions[session], slot) {
+                Some(Ending::Message) => self.revoke(core, session, topic),
+                Some(Ending::Close) => core.cut(session, CutReason::NodesChanged),
+                None => {}
             }
         }
     }

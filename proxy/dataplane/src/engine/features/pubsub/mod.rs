@@ -37,6 +37,7 @@ mod topic;
 use crate::ids::{BackendId, SessionId};
 use crate::stats::PubsubStats;
 use ahash::AHashMap;
+pub(crate) use census::Ending;
 use hold::Holds;
 use owner::Handovers;
 pub(crate) use publish::publish;

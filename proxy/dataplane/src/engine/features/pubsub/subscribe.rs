@@ -166,6 +166,17 @@ impl PubSub {
         name: Option<&[u8]>,
         form: Form,
     ) {
+        reply_element(core, session, &self.confirming(core, session, (word, name), form));
+    }
+
+    /// The message that confirms the start or the end of a subscription.
+    fn confirming(
+        &self,
+        core: &Core,
+        session: SessionId,
+        (word, name): (&[u8], Option<&[u8]>),
+        form: Form,
+    ) -> Vec<u8> {
         let protocol = core.sessions[session].protocol;
         let count = self.subscriptions(session).map_or(0, |held| held.shown_count(form));
         let mut reply = Vec::new();
@@ -176,7 +187,7 @@ impl PubSub {
             None => write::null(&mut reply, protocol),
         }
         write::integer(&mut reply, count as i64);
-        reply_element(core, session, &reply);
+        reply
     }
 
     /// Completes a request after its last confirmation was sent.
@@ -260,6 +271,15 @@ impl PubSub {
         }
         self.end_subscribe(core, session);
         Flow::Next
+    }
+
+    /// Ends a subscription to a shard channel without a request, as Redis Cluster does.
+    pub(super) fn revoke(&mut self, core: &mut Core, session: SessionId, topic: u32) {
+        let (form, name) = (Form::Shard, std::rc::Rc::clone(&self.topics[topic as usize].name));
+        self.part(core, session, form, topic);
+        let message = self.confirming(core, session, (form.unsubscribe(), Some(&name)), form);
+        core.push_to_session(session, &message);
+        self.forget_if_empty(session);
     }
 
     /// Ends one subscription of a session, if it exists.
