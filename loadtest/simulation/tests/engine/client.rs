@@ -233,8 +233,12 @@ impl World {
         let all_written = target.finished && target.outbox.is_empty();
         let blocked = target.to_proxy.room() == 0;
         let waits = target.outbox.is_empty() && target.expected.len() >= target.window;
+        let is_throttled = self.plan.settings.late_us < 50_000;
+        let may_be_refused = self.plan.calm && is_throttled && !target.expected.is_empty();
         if all_written {
             match target.script.ending {
+                // Whether a read is refused at a throttled server depends on the timing.
+                Ending::Eof | Ending::EofMidway if may_be_refused => {}
                 Ending::Eof | Ending::EofMidway => self.clients[client].to_proxy.ended = true,
                 Ending::Reset => self.soon(self.plan.delay_us * 4, Event::ClientResets(client)),
                 Ending::Stay | Ending::Quit | Ending::Breach | Ending::Http => {}

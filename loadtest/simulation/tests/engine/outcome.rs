@@ -80,7 +80,7 @@ impl World {
                 self.plan.server_faults + self.plan.fences + self.plan.failovers + self.plan.panics
                     > 0
             }
-            CutReason::GaveUp => !self.plan.calm,
+            CutReason::GaveUp => !self.ledger.left.is_empty(),
             CutReason::Idle => settings.session_recv_timeout_s > 0,
             CutReason::Unread => settings.session_send_timeout_s > 0 && self.plan.unread,
             CutReason::Output => settings.output_bytes_hard < 1 << 20,
@@ -98,6 +98,9 @@ impl World {
         if faults > 0 || plan.drain {
             return Ok(());
         }
+        // A client that has switched replies off does not see that error.
+        let mut cuts = self.nodes.iter().flat_map(|node| node.engine.stats().sessions_cut);
+        let has_refused_reads = cuts.any(|(reason, _)| reason == CutReason::GaveUp);
         for (client, asked) in self.ledger.asked.iter().enumerate() {
             let target = &self.clients[client];
             if target.reset && !has_cuts && plan.write_acks.replicas == 0 {
@@ -121,7 +124,7 @@ impl World {
                 let unknown = request.args[0].eq_ignore_ascii_case(b"SIM.GET");
                 // A blocking command may have found no element, or its client may have
                 // disconnected.
-                let exempt = unknown || request.waits;
+                let exempt = unknown || request.waits || has_refused_reads && !request.write;
                 if !exempt && !request.refused && request.runs.iter().any(Option::is_none) {
                     return Err(format!(
                         "request {client}.{number} ({}) never ran",

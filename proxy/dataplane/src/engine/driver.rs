@@ -152,7 +152,7 @@ impl Engine {
     #[inline]
     pub fn take_client_output(&mut self, session: SessionId) -> Option<Segment> {
         let target = self.core.sessions.get_mut(session)?;
-        if !target.flags.contains(Flags::PACED) {
+        if !target.flags.contains(Flags::PACED) || target.output.next_len() == 0 {
             return target.output.take();
         }
         let is_admitted = self.quotas.admit_output(&mut self.core, session);

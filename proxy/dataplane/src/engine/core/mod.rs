@@ -49,6 +49,7 @@ use codis_state::compatibility::Compatibility;
 use connections::claims::Claims;
 use connections::departures::Departures;
 use connections::pool::Pool;
+use connections::read_ahead::InputSum;
 use routing::split::Plan;
 use slab::Slab;
 use std::cmp::Reverse;
@@ -74,6 +75,7 @@ pub(crate) struct Core {
     pub(crate) sessions: Arena<OfSession, Session>,
     pub(crate) departures: Departures,
     pub(crate) claims: Claims,
+    input_sum: InputSum,
     pub(crate) backends: Arena<OfBackend, Backend>,
     pub(crate) pool: Pool,
     pub(crate) leases: Leases,
@@ -172,6 +174,7 @@ impl Core {
             sessions: Arena::default(),
             departures: Departures::default(),
             claims: Claims::default(),
+            input_sum: InputSum::default(),
             backends: Arena::default(),
             pool: Pool::default(),
             leases: Leases::default(),

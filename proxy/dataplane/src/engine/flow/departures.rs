@@ -73,7 +73,7 @@ impl Engine {
         }
         let writes = core.claim(session, &begun).min(WINDOW_MAX) as u32;
         core.note_departure(session);
-        self.quotas.leave(core, session);
+        self.quotas.on_departure(core, session);
 
         let target = &mut core.sessions[session];
         target.window.requests = target.window.requests.max(target.in_flight() + writes);

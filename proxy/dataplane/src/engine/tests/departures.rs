@@ -148,3 +148,26 @@ fn too_many_sessions_of_clients_that_have_left_end_without_losing_a_write() {
         assert_eq!(rig.sets(30), writes);
     }
 }
+
+#[test]
+fn clients_that_have_left_share_one_turn_of_their_user() {
+    let mut rig = patient();
+    limit(&mut rig);
+    (100..150).for_each(|key| _ = rig.leaves_after(&[&format!("SET {key} v")]));
+    rig.next_client();
+    rig.runs(&["SET k new"]);
+    assert!(rig.sets(4).contains(&"k new".to_owned()));
+}
+
+#[test]
+fn the_end_of_a_connection_is_read_behind_a_large_write_whatever_others_hold() {
+    for (idle, clients_bytes_max, count) in [(1000, None, 3), (0, Some(1 << 20), 1)] {
+        let mut rig = patient();
+        rig.engine.core.settings.clients_bytes_max = clients_bytes_max;
+        (0..idle).for_each(|_| _ = rig.next_client());
+        lock(&mut rig, true);
+        rig.runs(&[format!("SET k {}", "v".repeat(1 << 20)).as_str()].repeat(count));
+        rig.runs(&["EXPIRE k 9"]);
+        assert!(!rig.engine.core.sessions[rig.session].flags.contains(Flags::PAUSED));
+    }
+}

@@ -192,6 +192,23 @@ fn a_burst_of_bytes_delays_only_its_own_session() {
 }
 
 #[test]
+fn large_writes_over_a_limit_run_one_after_another() {
+    let mut rig = Rig::of_shop(pb::UserEdit { bytes_per_second: Some(200_000), ..shop() });
+    for _ in 0..12 {
+        rig.next_client();
+        rig.runs(&["AUTH shop any", &format!("SET k {}", "v".repeat(99_000))]);
+    }
+    let backend = rig.backend("a:1", 0);
+    let counts = Vec::from_iter((0..=5).map(|second| {
+        rig.to(second * SECOND_US);
+        let count = requests(&rig.sent(backend)).len();
+        rig.says(backend, &"+OK\r\n".repeat(count));
+        count
+    }));
+    assert!(counts.iter().all(|count| (1..=3).contains(count)), "{counts:?}");
+}
+
+#[test]
 fn a_held_session_delays_neither_a_barrier_nor_another_user() {
     let mut rig = Rig::of_shop(shop_with_rate(1));
     rig.ask(&GET.repeat(100));

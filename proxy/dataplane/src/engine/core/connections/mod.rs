@@ -18,7 +18,7 @@ mod io;
 pub(crate) mod lane;
 pub(crate) mod output;
 pub(crate) mod pool;
-mod read_ahead;
+pub(crate) mod read_ahead;
 mod reorder;
 pub(crate) mod session;
 mod timeouts;

@@ -8,6 +8,7 @@
 use crate::engine::core::{Core, Flags, Stall};
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
+use crate::resp::request::{Parsed, Progress, parse};
 
 /// How many bytes of waiting requests any stalled session may have before it is paused.
 const AHEAD_BYTES_MIN: usize = 64 << 10;
@@ -19,6 +20,16 @@ pub(super) const AHEAD_BYTES_TOTAL: usize = 256 << 20;
 
 /// What may still arrive after a pause. There must be room for it under `session_input_max`.
 const LATE_BYTES: usize = 512 << 10;
+
+/// The shortest time between two sums of all input, in microseconds.
+const SUM_EVERY_US: u64 = 10_000;
+
+/// The waiting input of all sessions. Counting it per request would cost more.
+#[derive(Debug, Default)]
+pub(crate) struct InputSum {
+    bytes: usize,
+    due_us: u64,
+}
 
 impl Core {
     /// While slots are held back or a server is slow, any wait for a server may be long.
@@ -35,14 +46,31 @@ impl Core {
     }
 
     /// Whether a stalled session has so little input that it is still read from.
-    pub(crate) fn reads_ahead(&self, session: SessionId) -> bool {
-        let total = AHEAD_BYTES_TOTAL.min(self.settings.held_bytes_max() / self.settings.shards);
-        let share = match self.may_be_held(session) {
-            true => total / self.sessions.len(),
-            false => 0,
-        };
-        let max = share.clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX);
-        self.sessions[session].waiting_input().len() < max && self.has_input_room(session)
+    pub(crate) fn reads_ahead(&mut self, session: SessionId) -> bool {
+        let bytes = self.sessions[session].waiting_input().len();
+        self.has_input_room(session)
+            && (bytes < AHEAD_BYTES_MIN
+                || self.may_be_held(session)
+                    && (bytes < AHEAD_BYTES_MAX && self.has_shared_input_room()
+                        || bytes < self.first_request_bytes(session) + AHEAD_BYTES_MIN))
+    }
+
+    fn has_shared_input_room(&mut self) -> bool {
+        let InputSum { bytes, due_us } = &mut self.input_sum;
+        if self.now_us >= *due_us {
+            *bytes = self.sessions.iter().map(|(_, target)| target.waiting_input().len()).sum();
+            *due_us = self.now_us + SUM_EVERY_US;
+        }
+        *bytes < AHEAD_BYTES_TOTAL.min(self.settings.held_bytes_max() / self.settings.shards)
+    }
+
+    /// The size of a session's next request, or 0 if that is incomplete.
+    fn first_request_bytes(&self, session: SessionId) -> usize {
+        let input = self.sessions[session].waiting_input();
+        match parse(input, &mut Progress::default(), &self.settings.limits) {
+            Parsed::Complete(len) => len,
+            _ => 0,
+        }
     }
 
     /// Stops reading from a session, unless it is always read from in its present state.

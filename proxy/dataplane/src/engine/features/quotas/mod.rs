@@ -6,6 +6,7 @@
 //! per request ([`crate::engine::flow::limited`]).
 
 mod bucket;
+mod queue;
 mod rates;
 mod seats;
 
@@ -15,6 +16,7 @@ use codis_proto::link::v1::{Demand, Shares, UserDemand};
 use codis_proto::meta::v1::UserLimits;
 use rates::Rates;
 use seats::Seats;
+use slab::Slab;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A shard's share of one user's limits.
@@ -28,7 +30,7 @@ struct Quota {
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
     /// By the index of the user.
-    users: BTreeMap<u16, Box<Quota>>,
+    users: Slab<Box<Quota>>,
     /// For a session that has or awaits a seat: the index of that user. A session that logs in
     /// needs the seat before it has the user.
     seated: ahash::AHashMap<SessionId, u16>,
@@ -64,36 +66,43 @@ impl Quota {
     }
 }
 
+fn by_user(users: &mut Slab<Box<Quota>>) -> impl Iterator<Item = (u16, &mut Quota)> {
+    users.iter_mut().map(|(user, quota)| (user as u16, &mut **quota))
+}
+
 impl Quotas {
     /// Takes the limits of the core's users. Open sessions keep their connection under a new limit.
     pub(crate) fn on_users(&mut self, core: &mut Core) {
         let limited = core.users.places().filter_map(|(place, user)| Some((place, user.limits()?)));
         let limited: BTreeMap<u16, UserLimits> = limited.collect();
         let mut woken = Vec::new();
-        for (user, quota) in &mut self.users {
-            let limits = limited.get(user);
+        for (user, quota) in by_user(&mut self.users) {
+            let limits = limited.get(&user);
             if let Some(seats) =
                 quota.seats.take_if(|_| limits.is_none_or(|it| it.connections == 0))
             {
                 woken.extend(BTreeSet::from_iter(seats.waiting));
-                self.seated.retain(|_, of| of != user);
+                self.seated.retain(|_, of| *of != user);
             }
             if limits.is_none() {
                 woken.extend(quota.rates.release_all(core));
             }
         }
         core.wake(woken, Stall::Limit);
-        self.users.retain(|user, _| limited.contains_key(user));
-        for (user, limits) in limited {
+        let renewed = limited.into_iter().map(|(user, limits)| {
             let new = || Box::new(Quota { rates: Rates::new(core.now_us), seats: None });
-            self.users.entry(user).or_insert_with(new).set_limits(core, limits);
-        }
+            let mut quota = self.users.try_remove(user.into()).unwrap_or_else(new);
+            quota.set_limits(core, limits);
+            (user.into(), quota)
+        });
+        self.users = renewed.collect();
         for session in core.session_ids() {
             let user = core.sessions[session].user;
             // A session without a request may be about to log in.
             let is_used = core.sessions[session].requests() > 0;
             if self.mark(core, session)
-                && let Some(seats) = self.users.get_mut(&user).and_then(|it| it.seats.as_mut())
+                && let Some(seats) =
+                    self.users.get_mut(user.into()).and_then(|it| it.seats.as_mut())
                 && is_used
                 && !self.seated.contains_key(&session)
             {
@@ -109,7 +118,7 @@ impl Quotas {
     pub(crate) fn mark(&self, core: &mut Core, session: SessionId) -> bool {
         let target = &mut core.sessions[session];
         let applies = target.flags & (Flags::AUTHENTICATED | Flags::URGENT) == Flags::AUTHENTICATED;
-        let quota = self.users.get(&target.user).filter(|_| applies);
+        let quota = self.users.get(target.user.into()).filter(|_| applies);
         target.flags.set(Flags::LIMITED, quota.is_some());
         target.flags.set(Flags::PACED, quota.is_some_and(|quota| quota.rates.bytes.has_limit()));
         quota.is_some()
@@ -123,7 +132,7 @@ impl Quotas {
         let is_free = target.stall == Stall::None && !target.flags.contains(Flags::REPLAYING);
         let was_limited = target.flags.contains(Flags::LIMITED);
         if was_queued {
-            self.users.values_mut().for_each(|quota| quota.rates.forget(session));
+            self.users.iter_mut().for_each(|(_, quota)| quota.rates.forget(session));
             core.after_output(session);
         }
         let is_limited = self.mark(core, session);
@@ -137,10 +146,19 @@ impl Quotas {
         }
     }
 
+    /// The client of a session has left.
+    pub(crate) fn on_departure(&mut self, core: &mut Core, session: SessionId) {
+        self.leave(core, session);
+        if let Some(quota) = self.users.get_mut(core.sessions[session].user.into()) {
+            quota.rates.queue.on_departure(session);
+        }
+    }
+
     /// Frees the seat of a session, if it has one.
     pub(crate) fn leave(&mut self, core: &mut Core, session: SessionId) {
         let Some(user) = self.seated.remove(&session) else { return };
-        if let Some(seats) = self.users.get_mut(&user).and_then(|quota| quota.seats.as_mut()) {
+        if let Some(seats) = self.users.get_mut(user.into()).and_then(|quota| quota.seats.as_mut())
+        {
             seats.leave(session);
             seats.serve(core, user);
         }
@@ -148,7 +166,7 @@ impl Quotas {
 
     /// Whether `user` has a limit on connections.
     pub(crate) fn has_seats(&self, user: u16) -> bool {
-        self.users.get(&user).is_some_and(|quota| quota.seats.is_some())
+        self.users.get(user.into()).is_some_and(|quota| quota.seats.is_some())
     }
 
     /// Whether a session may be a connection of `user`. Otherwise it waits.
@@ -156,7 +174,7 @@ impl Quotas {
         if self.seated.get(&session).is_some_and(|of| *of != user) {
             self.leave(core, session);
         }
-        let seats = self.users.get_mut(&user).and_then(|it| it.seats.as_mut());
+        let seats = self.users.get_mut(user.into()).and_then(|it| it.seats.as_mut());
         // A client that has left is no connection any more.
         let Some(seats) = seats.filter(|_| !core.has_left(session)) else { return true };
         self.seated.insert(session, user);
@@ -171,7 +189,7 @@ impl Quotas {
     /// Within how many bytes of a session's input requests may begin now; 0 if none may.
     #[inline]
     pub(crate) fn room(&mut self, core: &Core, session: SessionId) -> usize {
-        let Some(quota) = self.users.get_mut(&core.sessions[session].user) else {
+        let Some(quota) = self.users.get_mut(core.sessions[session].user.into()) else {
             return usize::MAX;
         };
         let lacks_seat = quota.seats.as_ref().is_some_and(|seats| !seats.taken.contains(&session))
@@ -190,7 +208,7 @@ impl Quotas {
             return true;
         }
         let has_room = self.room(core, session) > 0;
-        let Some(quota) = self.users.get_mut(&user) else { return false };
+        let Some(quota) = self.users.get_mut(user.into()) else { return false };
         if has_room && quota.rates.reserve(session, bytes, core.now_us) {
             return false;
         }
@@ -208,7 +226,7 @@ impl Quotas {
         requests: u32,
         bytes: usize,
     ) {
-        let Some(quota) = self.users.get_mut(&user) else { return };
+        let Some(quota) = self.users.get_mut(user.into()) else { return };
         quota.rates.requests.take(requests.into());
         // The last of them may have been a login.
         match core.sessions[session].user == user {
@@ -223,7 +241,7 @@ impl Quotas {
     pub(crate) fn admit_output(&mut self, core: &mut Core, session: SessionId) -> bool {
         let target = &core.sessions[session];
         let listens = target.flags.intersects(Flags::SUBSCRIBED | Flags::MONITOR);
-        let Some(quota) = self.users.get_mut(&target.user).filter(|_| !listens) else {
+        let Some(quota) = self.users.get_mut(target.user.into()).filter(|_| !listens) else {
             return true;
         };
         let is_admitted = quota.rates.admit_output(core, session);
@@ -239,29 +257,33 @@ impl Quotas {
 
     /// Serves the sessions that wait for seats. Returns the users whose sessions wait for turns.
     pub(crate) fn due(&mut self, core: &mut Core) -> Vec<u16> {
-        for (user, quota) in &mut self.users {
-            quota.seats.iter_mut().for_each(|seats| seats.serve(core, *user));
-            quota.rates.begin_round();
+        for (user, quota) in by_user(&mut self.users) {
+            quota.seats.iter_mut().for_each(|seats| seats.serve(core, user));
+            quota.rates.begin_round(core);
         }
-        self.users.iter().filter(|(_, it)| it.rates.has_waiting()).map(|(user, _)| *user).collect()
+        self.users
+            .iter()
+            .filter(|(_, it)| it.rates.has_waiting())
+            .map(|(user, _)| user as u16)
+            .collect()
     }
 
     /// The next session of a user that may run now. It is to be resumed at once.
     pub(crate) fn next_turn(&mut self, core: &mut Core, user: u16) -> Option<SessionId> {
-        self.turn = self.users.get_mut(&user).and_then(|quota| quota.rates.next(core, user));
+        self.turn = self.users.get_mut(user.into()).and_then(|quota| quota.rates.next(core, user));
         self.turn
     }
 
     /// Finds out when the next turn is due.
     pub(crate) fn schedule(&mut self, now_us: u64) {
-        self.due_us = self.users.values().map(|quota| quota.due_us(now_us)).min();
+        self.due_us = self.users.iter().map(|(_, quota)| quota.due_us(now_us)).min();
     }
 
     /// What the shard needs of each user's limits.
     pub(crate) fn demand(&mut self, core: &mut Core) -> Demand {
         let mut demand = Demand::default();
-        for (user, quota) in &mut self.users {
-            quota.rates.measure(core, *user);
+        for (user, quota) in by_user(&mut self.users) {
+            quota.rates.measure(core, user);
             let seats = |count: fn(&Seats) -> usize| quota.seats.as_ref().map_or(0, count) as u32;
             let needed = UserDemand {
                 requests: quota.rates.requests.demand(),
@@ -270,7 +292,7 @@ impl Quotas {
                 connections_waiting: seats(|seats| seats.waiting.len()),
                 connections_allowed: seats(|seats| seats.allowed as usize),
             };
-            demand.users.insert(core.users.get(*user).name().to_owned(), needed);
+            demand.users.insert(core.users.get(user).name().to_owned(), needed);
         }
         self.schedule(core.now_us);
         demand
@@ -278,13 +300,13 @@ impl Quotas {
 
     /// Takes new shares.
     pub(crate) fn on_shares(&mut self, core: &mut Core, shares: &Shares) {
-        for (user, quota) in &mut self.users {
-            let Some(share) = shares.users.get(core.users.get(*user).name()) else { continue };
+        for (user, quota) in by_user(&mut self.users) {
+            let Some(share) = shares.users.get(core.users.get(user).name()) else { continue };
             quota.rates.requests.set_share(share.requests, core.now_us);
             quota.rates.bytes.set_share(share.bytes, core.now_us);
             if let Some(seats) = &mut quota.seats {
                 seats.allowed = share.connections;
-                seats.serve(core, *user);
+                seats.serve(core, user);
             }
         }
         self.schedule(core.now_us);
@@ -292,8 +314,8 @@ impl Quotas {
 
     /// For the engine's audit: whether a session waits here, and will be woken.
     pub(crate) fn is_waiting(&self, session: SessionId) -> bool {
-        self.users.values().any(|quota| {
-            quota.rates.is_waiting(session)
+        self.users.iter().any(|(_, quota)| {
+            quota.rates.queue.contains(session)
                 || quota.seats.as_ref().is_some_and(|seats| seats.waiting.contains(&session))
         })
     }

@@ -2,13 +2,15 @@
 //!
 //! A request or a reply may have the bytes of many seconds. A debt of that size in the bucket would
 //! stop all of the user's sessions. So such a session has an account of its own, to which each of
-//! its turns adds what the bucket has.
+//! its turns adds what the bucket has. With equal turns, all large requests would be paid for at
+//! the same time, and late. So most rounds begin with the session that is nearest to its end.
 
 use super::bucket::{Bucket, WINDOW_US};
+use super::queue::Queue;
 use crate::engine::core::{Core, Flags, Stall};
 use crate::engine::effect::Effect;
 use crate::ids::SessionId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 /// The size of the shortest request that is not inline.
 const REQUEST_BYTES_MIN: f64 = 14.0;
@@ -18,6 +20,10 @@ const PIECE_BYTES: usize = 16 << 10;
 
 /// The shortest time between turns, in microseconds, so that they have batches.
 const TURN_US: u64 = 1_000;
+
+/// One of this many rounds prefers no session, so that none starves. It is odd, because the lines
+/// of the queue alternate.
+const ROUNDS: u8 = 5;
 
 /// The bytes of one session.
 #[derive(Debug, Default)]
@@ -46,9 +52,9 @@ pub(super) struct Rates {
     pub(super) requests: Bucket,
     pub(super) bytes: Bucket,
     accounts: BTreeMap<SessionId, Account>,
-    /// The waiting sessions, each with the time up to which its wait has been counted.
-    queue: VecDeque<(SessionId, u64)>,
-    /// How many of them may still have a turn in the present round.
+    pub(super) queue: Queue,
+    /// The number of the present round, and how many turns it may still have.
+    round: u8,
     turns_left: usize,
     /// The start of the present window.
     window_us: u64,
@@ -106,7 +112,7 @@ impl Rates {
         // The limit must not be the reason why a session is closed.
         let held_max = core.settings.held_bytes_max().min(core.settings.output_bytes_hard / 2);
         let must_go = target.reply_bytes() > held_max || target.flags.contains(Flags::LEAVING);
-        if !must_go && target.output.next_len() > 0 {
+        if !must_go {
             if account.output.is_some() {
                 return false;
             }
@@ -127,11 +133,7 @@ impl Rates {
 
     #[inline]
     pub(super) fn has_waiting(&self) -> bool {
-        !self.queue.is_empty()
-    }
-
-    pub(super) fn is_waiting(&self, session: SessionId) -> bool {
-        self.queue.iter().any(|(waiting, _)| *waiting == session)
+        self.queue.len() > 0
     }
 
     /// Makes a session wait for its turn, with a request of this size.
@@ -145,7 +147,7 @@ impl Rates {
 
     fn enqueue(&mut self, core: &mut Core, session: SessionId) {
         if core.sessions[session].flags.raise(Flags::QUEUED) {
-            self.queue.push_back((session, core.now_us));
+            self.queue.push((session, core.now_us), core.has_left(session));
         }
         if self.requests.note_waiting() | self.bytes.note_waiting() {
             core.effects.push(Effect::Short);
@@ -161,15 +163,23 @@ impl Rates {
     }
 
     /// Allows one turn for each session that waits now.
-    pub(super) fn begin_round(&mut self) {
-        self.turns_left = self.queue.len();
+    pub(super) fn begin_round(&mut self, core: &Core) {
+        (self.round, self.turns_left) = ((self.round + 1) % ROUNDS, self.queue.len());
+        let missing = |session: SessionId| {
+            let (account, target) = (self.accounts.get(&session)?, core.sessions.get(session)?);
+            let bytes = account.output.map_or(account.request, |_| target.reply_bytes() as f64);
+            Some((bytes - account.balance) as u64)
+        };
+        if self.round > 0 && self.bytes.demand().is_some_and(|demand| demand.is_short) {
+            self.queue.prefer(|session| missing(session).unwrap_or(0));
+        }
     }
 
     /// Gives turns to the sessions of `user`, until one may run requests.
     pub(super) fn next(&mut self, core: &mut Core, user: u16) -> Option<SessionId> {
         while self.turns_left > 0 && self.room(core.now_us) > 0 {
             self.turns_left -= 1;
-            let (session, since_us) = self.queue.pop_front()?;
+            let (session, since_us) = self.queue.pop()?;
             if core.is_open(session) {
                 core.user_stats(user).held_us += core.now_us - since_us;
                 if self.take_turn(core, session) {
@@ -211,7 +221,7 @@ impl Rates {
 
     /// Empties the queue, because the user has no limits any more.
     pub(super) fn release_all(&mut self, core: &mut Core) -> Vec<SessionId> {
-        let all = self.queue.drain(..).map(|(session, _)| session);
+        let all = std::iter::from_fn(|| self.queue.pop()).map(|(session, _)| session);
         let open = Vec::from_iter(all.filter(|session| core.is_open(*session)));
         for session in &open {
             core.sessions[*session].flags.remove(Flags::QUEUED);
@@ -234,13 +244,13 @@ impl Rates {
             }
             account.balance != 0.0 || core.sessions[*session].flags.contains(Flags::QUEUED)
         });
-        self.queue.retain(|(session, _)| core.is_open(*session));
-        for (_, counted_us) in &mut self.queue {
+        self.queue.retain(|(session, counted_us)| {
             core.user_stats(user).held_us += now_us - std::mem::replace(counted_us, now_us);
-        }
+            core.is_open(*session)
+        });
         for bucket in [&mut self.requests, &mut self.bytes] {
             bucket.measure(now_us - since_us);
-            if !self.queue.is_empty() {
+            if self.queue.len() > 0 {
                 bucket.note_waiting();
             }
         }
