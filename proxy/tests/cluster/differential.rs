@@ -108,12 +108,14 @@ fn visit(rng: &mut Rng, (proxy, redis): (&Proxy, &Redis), client: usize, is_sett
     let expected = Vec::from_iter(all.iter().map(|_| reference.read()));
     tested.send([&whole, &last[..rng.usize(..last.len())]].concat());
     sleep(Duration::from_millis(if rng.bool() { 0 } else { 15 }));
-    let is_half_closed = match rng.u8(..3) {
-        0 => return false,
-        ending => ending == 1,
-    };
+    let ending = rng.u8(..3);
+    let is_half_closed = ending < 2;
+    // Also before a close, which a process that is being started would delay with its descriptor.
     if is_half_closed {
         tested.finish_sending();
+    }
+    if ending == 0 {
+        return false;
     }
     for ((request, reads), expected) in all.into_iter().zip(expected) {
         let reply = tested.read();
@@ -178,10 +180,11 @@ fn operate(bed: &Bed, features: &[Feature]) {
     }
 }
 
+#[expect(clippy::print_stdout, reason = "the seed has to be seen")]
 fn run(seed: u64) {
     let mut rng = Rng::with_seed(seed);
     let features = Vec::from_iter(FEATURES.into_iter().filter(|_| seed == 0 || rng.u8(..3) > 0));
-    eprintln!("SEED={seed}: {features:?}");
+    println!("SEED={seed}: {features:?}");
     let (redis, store) = (Redis::start(), tempfile::tempdir().expect("a directory"));
     let (bed, is_over) = (set_up(&features, &redis, store.path()), AtomicBool::new(false));
     let application = |client: usize, mut rng: Rng| {

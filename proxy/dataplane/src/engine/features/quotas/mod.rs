@@ -236,8 +236,8 @@ impl Quotas {
         quota.advance(&mut self.due_us, core.now_us);
     }
 
-    /// Counts the next output of a session with [`Flags::PACED`], and returns whether it may be sent
-    /// now. Messages to listeners are left out, because nothing could slow them down.
+    /// Counts the next output of a session with [`Flags::PACED`], and returns whether it may be
+    /// sent now. Messages to listeners are left out, because nothing could slow them down.
     pub(crate) fn admit_output(&mut self, core: &mut Core, session: SessionId) -> bool {
         let target = &core.sessions[session];
         let listens = target.flags.intersects(Flags::SUBSCRIBED | Flags::MONITOR);
