@@ -248,6 +248,7 @@ fn start_shards(
         mailboxes.push(mailbox);
     }
     let loads: Arc<[AtomicUsize]> = parts.places.iter().map(|_| AtomicUsize::new(0)).collect();
+    let claims = Arc::default();
     let listeners = listeners.into_iter().map(|one| (one.socket, one.entrance)).collect();
     let mut acceptor = Some(Acceptor::new(listeners, senders.clone(), parts.config));
     // Shard 0 accepts connections at once, so it is the last one to start.
@@ -262,6 +263,7 @@ fn start_shards(
             mailbox,
             control: parts.control.clone(),
             loads: Arc::clone(&loads),
+            claims: Arc::clone(&claims),
             acceptor: acceptor.take_if(|_| number == 0),
         };
         start_shard(config, parts.control.clone())?;

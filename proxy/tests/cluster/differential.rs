@@ -142,7 +142,7 @@ fn set_up(features: &[Feature], redis: &Redis, store: &std::path::Path) -> Bed {
     let rules = format!("on nopass +@all {}", if has(RestrictedUser) { "~app:*" } else { "~* &*" });
     assert_eq!(redis.client().run(&format!("ACL SETUSER app {rules}")), Value::ok());
     bed.admin.run(&format!("user set app {rules}"));
-    // A retry keeps its order within one shard.
+    // Clients that close keep their order among each other only within one shard.
     let hot_keys = format!("hot_keys = \"{}\"", if has(HotKeys) { "on" } else { "off" });
     let options = bed.proxy_options().shards(1).set(&hot_keys);
     for _ in 0..sized(1, 2) {

@@ -35,6 +35,7 @@ mod settings;
 mod tests;
 
 pub use self::core::connections::output::Segment;
+pub use self::core::connections::shared_claims::SharedClaims;
 pub use effect::Effect;
 pub use flow::large::Intake;
 pub use flow::relay::{Parcel, Unread};
@@ -61,6 +62,7 @@ use crate::ids::SessionId;
 use crate::resp::request::Progress;
 use features::transaction::Transactions;
 use flow::drain::Drain;
+use std::sync::Arc;
 
 /// The engine of one shard. See the module's documentation.
 #[derive(Debug)]
@@ -99,6 +101,13 @@ impl Engine {
     #[must_use]
     pub fn new(settings: Settings, shard: usize, unix_us_at_start: u64, seed: u64) -> Self {
         Self::around(Core::new(settings, shard, unix_us_at_start, seed))
+    }
+
+    /// Makes a new engine one of several that share these claims.
+    #[must_use]
+    pub fn sharing(mut self, claims: Arc<SharedClaims>) -> Self {
+        self.core.claims.shared = claims;
+        self
     }
 
     fn around(core: Core) -> Self {

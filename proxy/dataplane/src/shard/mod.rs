@@ -28,7 +28,7 @@ pub use guard::{Fault, Guarded};
 pub use mailbox::{Mailbox, ShardSender, mailbox};
 pub use options::Probes;
 
-use crate::engine::{Effect, Engine, Settings};
+use crate::engine::{Effect, Engine, Settings, SharedClaims};
 use crate::ids::SessionId;
 use crate::messages::{ControlMessage, SurveyReplies};
 use crate::net::{Driver, Event, Sockets, Token};
@@ -77,6 +77,8 @@ pub struct ShardConfig {
     pub control: UnboundedSender<ControlMessage>,
     /// How many sessions each shard has, for the shard that accepts connections.
     pub loads: Arc<[AtomicUsize]>,
+    /// The waiting writes of clients that have left, on all shards.
+    pub claims: Arc<SharedClaims>,
     /// Only for shard 0, which accepts connections for all shards.
     pub acceptor: Option<Acceptor>,
 }
@@ -185,7 +187,8 @@ impl Shard {
                     config.shard,
                     unix_us,
                     seed,
-                ),
+                )
+                .sharing(config.claims),
                 config.shard,
             ),
             connections: Connections::default(),

@@ -57,6 +57,7 @@ impl Running {
             mailbox,
             control,
             loads: Arc::clone(&loads),
+            claims: Arc::default(),
             acceptor: Some(Acceptor::new(
                 vec![(listener.into(), crate::clients::Entrance::default())],
                 vec![shard.clone()],

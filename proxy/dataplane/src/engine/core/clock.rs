@@ -10,6 +10,7 @@ impl Core {
     pub(crate) fn set_now(&mut self, now_us: u64) {
         debug_assert!(now_us >= self.now_us, "time went backwards");
         self.now_us = now_us;
+        self.claims.refresh();
     }
 
     #[inline]
@@ -29,7 +30,7 @@ impl Core {
     #[inline]
     pub(crate) fn due_us(&self) -> u64 {
         let timer = self.timers.peek().map_or(u64::MAX, |Reverse((at, _))| *at);
-        let timer = timer.min(self.pool.due_us(self.now_us));
+        let timer = timer.min(self.pool.due_us(self.now_us)).min(self.claims.due_us());
         timer.min(self.sweep_us).min(self.settling.due_us()).min(self.failover.due_us)
     }
 
@@ -37,6 +38,9 @@ impl Core {
     pub(crate) fn run_timers(&mut self) {
         if self.settling.due_us() <= self.now_us {
             self.settling.end_late_answers(self.now_us);
+        }
+        if self.claims.due_us() <= self.now_us {
+            self.poll_claims();
         }
         if self.failover.due_us <= self.now_us {
             self.failover.due_us = u64::MAX;

@@ -102,6 +102,7 @@ impl Core {
         (fresh.now_us, fresh.is_cut_off) = (self.now_us, self.is_cut_off);
         (fresh.users, fresh.central) = (self.users.clone(), self.central.clone());
         (fresh.sessions, fresh.backends) = (self.sessions.emptied(), self.backends.emptied());
+        fresh.claims.shared = self.claims.shared.clone();
         mem::swap(&mut fresh.stats, &mut self.stats);
         fresh.stats.shard.restarts += 1;
         fresh

@@ -92,6 +92,39 @@ fn writes_run_before_the_retry_whatever_they_wait_for() {
     }
 }
 
+/// Two shards of one proxy. A client of the first has left while `SET k old` waits.
+fn two_shards(begin: Step) -> (Rig, Rig) {
+    let (mut first, mut second) = (patient(), patient());
+    begin(&mut first);
+    (first.engine.core.settings.shards, second.engine.core.shard) = (2, 1);
+    second.engine.core.claims.shared = Arc::clone(&first.engine.core.claims.shared);
+    first.leaves_after(&["SET k old"; 20]);
+    second.to(1);
+    (first, second)
+}
+
+#[test]
+fn a_retry_on_another_shard_waits_for_the_reply_to_the_write() {
+    for (reason, begin, end) in WAITS {
+        let (mut first, mut second) = two_shards(begin);
+        second.runs(&["SET l own", "SET k new"]);
+        end(&mut first);
+        first.turn();
+        assert_eq!(second.sets(3), ["l own"], "{reason}");
+        assert_eq!(first.sets(30), ["k old"; 20], "{reason}");
+        assert_eq!(second.sets(3), ["k new"], "{reason}");
+        assert!(second.engine.core.claims.is_empty(), "{reason}");
+    }
+}
+
+#[test]
+fn nobody_waits_for_a_shard_that_has_restarted() {
+    let (mut first, mut second) = two_shards(limit);
+    second.runs(&["SET k new"]);
+    first.engine.restart();
+    assert_eq!(second.sets(3), ["k new"]);
+}
+
 #[test]
 fn other_keys_and_other_users_do_not_wait_for_a_client_that_has_left() {
     let mut rig = patient();

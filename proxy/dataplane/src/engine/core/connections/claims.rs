@@ -7,14 +7,22 @@
 //! A write that has been sent needs no claim against requests on the same server connection. Those
 //! on others wait for its reply, whatever their keys: the proxy may no longer have its bytes.
 //!
+//! Sessions of other shards wait for the replies to claimed writes, unless their own clients have
+//! left. Otherwise clients that write one key and close would queue up, a round trip each.
+//!
 //! A session waits only for earlier claims, so no wait is circular or endless.
 
+use super::shared_claims::{ClaimedWrite, Publication, SharedClaims};
 use crate::command::{self, CommandId, ids};
 use crate::engine::core::{Backend, Core, Flags, Flow, InFlight, Session, Stall};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::{Parsed, Progress, parse};
 use crate::resp::{Request, encode, inline};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How often a shard checks the writes of other shards that its sessions wait for.
+const POLL_US: u64 = 1000;
 
 /// What a write concerns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +66,16 @@ struct Holder {
     /// The sessions that wait for it, and how far it was when they were last woken.
     followers: Vec<SessionId>,
     progress: Option<(u32, usize)>,
+    publication: Option<Publication>,
+}
+
+impl Holder {
+    fn publish_progress(&self, session: &Session) {
+        if let Some(publication) = &self.publication {
+            let user = session.flags.contains(Flags::AUTHENTICATED).then_some(session.user);
+            publication.update(user, self.bytes_left);
+        }
+    }
 }
 
 /// A session's place in the order.
@@ -77,13 +95,30 @@ pub(crate) struct Claims {
     index: BTreeMap<(Claim, u64), (SessionId, usize)>,
     holders: BTreeMap<SessionId, Holder>,
     places: BTreeMap<SessionId, Place>,
-    next: u64,
+    pub(crate) shared: Arc<SharedClaims>,
+    /// This shard has claims, or another one had some when this turn began.
+    has_any: bool,
+    /// The sessions that wait for other shards.
+    awaited: BTreeMap<SessionId, ClaimedWrite>,
+    poll_us: u64,
 }
 
 impl Claims {
     #[inline(always)]
     pub(crate) fn is_empty(&self) -> bool {
-        self.holders.is_empty()
+        !self.has_any
+    }
+
+    /// Finds out whether any shard has claims.
+    #[inline]
+    pub(crate) fn refresh(&mut self) {
+        self.has_any = !self.holders.is_empty() || !self.shared.is_empty();
+    }
+
+    /// When [`Core::poll_claims`] is due.
+    #[inline]
+    pub(crate) fn due_us(&self) -> u64 {
+        if self.awaited.is_empty() { u64::MAX } else { self.poll_us }
     }
 
     /// The connections that are claimed.
@@ -97,7 +132,8 @@ impl Claims {
 
     /// For the engine's audit: whether a session waits here, and will be woken.
     pub(crate) fn is_waiting(&self, session: SessionId) -> bool {
-        self.holders.values().any(|holder| holder.followers.contains(&session))
+        self.awaited.contains_key(&session)
+            || self.holders.values().any(|holder| holder.followers.contains(&session))
     }
 }
 
@@ -170,14 +206,23 @@ impl Core {
             Claim::add(&mut own, id, request);
             all.extend(own.drain(..).map(|claim| (claim, behind)));
         });
-        let (number, count) = (self.claims.next, all.len());
-        self.claims.next += 1;
+        let (number, count) = (self.claims.shared.take_place(), all.len());
+        all.sort_unstable();
+        all.dedup_by_key(|(claim, _)| *claim);
+        let is_shared = count > 0 && self.settings.shards > 1;
+        let publication = is_shared.then(|| self.claims.shared.publish(self.shard, number, &all));
         self.place(session, number);
-        self.add_holder(session, number, all);
+        self.add_holder(session, number, all, publication);
         count
     }
 
-    fn add_holder(&mut self, session: SessionId, number: u64, mut all: Vec<(Claim, usize)>) {
+    fn add_holder(
+        &mut self,
+        session: SessionId,
+        number: u64,
+        mut all: Vec<(Claim, usize)>,
+        publication: Option<Publication>,
+    ) {
         let is_sent = all.is_empty();
         if self.sessions[session].in_flight() > 0 {
             let used = self.backends.iter().filter(|it| self.has_write_in_flight(session, it.1));
@@ -186,23 +231,32 @@ impl Core {
         if all.is_empty() {
             return;
         }
-        all.sort_unstable();
-        all.dedup_by_key(|(claim, _)| *claim);
         let claims = all.iter().map(|(claim, _)| *claim).collect();
         self.claims
             .index
             .extend(all.iter().map(|(it, behind)| ((*it, number), (session, *behind))));
-        let holder =
-            Holder { number, claims, is_sent, bytes_left: usize::MAX, ..Holder::default() };
+        let holder = Holder {
+            number,
+            claims,
+            is_sent,
+            bytes_left: usize::MAX,
+            publication,
+            ..Holder::default()
+        };
+        holder.publish_progress(&self.sessions[session]);
+        self.claims.has_any = true;
         self.claims.holders.insert(session, holder);
     }
 
     /// Makes a session's next request wait if it concerns an earlier claim.
     pub(crate) fn await_claims(&mut self, session: SessionId, own: &[Claim]) -> Option<Flow> {
-        let (Claims { index, holders, places, next }, target) =
+        let (Claims { index, holders, places, shared, .. }, target) =
             (&self.claims, &self.sessions[session]);
         let is_valid = |it: &&Place| it.sequence == target.next || it.bytes_in == target.bytes_in;
-        let number = places.get(&session).filter(is_valid).map_or(*next, |place| place.number);
+        let number = places
+            .get(&session)
+            .filter(is_valid)
+            .map_or_else(|| shared.next_place(), |place| place.number);
         let ahead = |(&(claim, place), &(holder, behind)): (&(Claim, u64), &(SessionId, usize))| {
             let Session { user, flags, .. } = self.sessions[holder];
             let is_ahead = place < number
@@ -221,11 +275,28 @@ impl Core {
         let holder = match own.contains(&Claim::Everything) {
             true => index.iter().find_map(ahead),
             false => own.iter().chain([&Claim::Everything]).find_map(last),
-        }?;
-        self.claims.holders.get_mut(&holder)?.followers.push(session);
+        };
+        match holder {
+            Some(holder) => self.claims.holders.get_mut(&holder)?.followers.push(session),
+            None if shared.is_empty() || target.flags.contains(Flags::EOF) => return None,
+            None => {
+                let write = shared.ahead_of((self.shard, target.user), number, own)?;
+                self.claims.awaited.insert(session, write);
+            }
+        }
         self.place(session, number);
         self.sessions[session].stall = Stall::Order;
         Some(Flow::Wait)
+    }
+
+    /// Wakes the sessions that have waited for writes of other shards, if these have ended.
+    #[cold]
+    pub(crate) fn poll_claims(&mut self) {
+        self.claims.poll_us = self.now_us + POLL_US;
+        let ended = self.claims.awaited.iter().filter(|(_, write)| write.has_ended());
+        let sessions = Vec::from_iter(ended.map(|(session, _)| *session));
+        sessions.iter().for_each(|session| _ = self.claims.awaited.remove(session));
+        self.wake(sessions, Stall::Order);
     }
 
     /// Ends the claims that a session no longer needs, after it has run requests or got a reply.
@@ -238,6 +309,7 @@ impl Core {
         if target.in_flight() == 0 && !target.has_state() {
             holder.bytes_left = target.waiting_input().len();
         }
+        holder.publish_progress(target);
         let is_done = match target.stall {
             _ if holder.is_sent => target.in_flight() == 0,
             Stall::None => true,
@@ -247,9 +319,9 @@ impl Core {
         };
         let progress = (target.head, holder.bytes_left);
         if is_done {
-            let number = holder.number;
+            let (number, publication) = (holder.number, holder.publication.take());
             self.remove_holder(session);
-            self.add_holder(session, number, Vec::new());
+            self.add_holder(session, number, Vec::new(), publication);
         } else if holder.progress.replace(progress) != Some(progress) {
             let followers = std::mem::take(&mut holder.followers);
             self.wake(followers, Stall::Order);
@@ -266,6 +338,7 @@ impl Core {
 
     pub(super) fn end_claims(&mut self, session: SessionId) {
         self.claims.places.remove(&session);
+        self.claims.awaited.remove(&session);
         self.remove_holder(session);
     }
 }

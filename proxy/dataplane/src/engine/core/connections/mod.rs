@@ -21,5 +21,6 @@ pub(crate) mod pool;
 pub(crate) mod read_ahead;
 mod reorder;
 pub(crate) mod session;
+pub(crate) mod shared_claims;
 mod timeouts;
 pub(crate) mod written;

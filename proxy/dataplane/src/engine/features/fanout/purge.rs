@@ -2,7 +2,7 @@
 //!
 //! No server knows the nodes' slots. So the node scans all groups, in the same passes as
 //! [SCAN](super::scan), and deletes its keys page by page. Like any write, it goes on if its client
-//! leaves. Later writes of that user on this shard wait for its end.
+//! leaves. Later writes of that user on this proxy wait for its end.
 
 use super::cursor::{Cursor, Pass};
 use super::scan::{is_in, is_shown, scanned};

@@ -1,0 +1,125 @@
+//! The [claims](super::claims) of a proxy's shards on writes that still waited when their clients
+//! left, because a retry may reach another shard.
+//!
+//! The table is usually empty. A shard then reads one counter per turn, and takes no lock.
+
+use super::claims::Claim;
+use parking_lot::RwLock;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
+
+/// The user of a session that has not logged in.
+const NO_USER: u32 = u32::MAX;
+
+/// How far a session with claims is.
+#[derive(Debug)]
+struct Progress {
+    shard: usize,
+    user: AtomicU32,
+    /// All but this many bytes of its input are known to have run.
+    bytes_left: AtomicUsize,
+}
+
+/// A session's last write to a key.
+#[derive(Debug, Clone)]
+pub(super) struct ClaimedWrite {
+    progress: Arc<Progress>,
+    bytes_behind: usize,
+}
+
+impl ClaimedWrite {
+    pub(super) fn has_ended(&self) -> bool {
+        self.progress.bytes_left.load(SeqCst) <= self.bytes_behind
+    }
+}
+
+/// What the shards of a proxy have claimed.
+#[derive(Debug, Default)]
+pub struct SharedClaims {
+    /// By the claim and the number of its session's place.
+    writes: RwLock<BTreeMap<(Claim, u64), ClaimedWrite>>,
+    sessions: AtomicUsize,
+    next_place: AtomicU64,
+}
+
+impl SharedClaims {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.sessions.load(SeqCst) == 0
+    }
+
+    pub(super) fn next_place(&self) -> u64 {
+        self.next_place.load(SeqCst)
+    }
+
+    pub(super) fn take_place(&self) -> u64 {
+        self.next_place.fetch_add(1, SeqCst)
+    }
+
+    /// Shows a session's claims to all shards. Each comes once, with the bytes of input behind it.
+    pub(super) fn publish(
+        self: &Arc<Self>,
+        shard: usize,
+        place: u64,
+        claims: &[(Claim, usize)],
+    ) -> Publication {
+        let progress =
+            Arc::new(Progress { shard, user: NO_USER.into(), bytes_left: usize::MAX.into() });
+        self.writes.write().extend(claims.iter().map(|&(claim, bytes_behind)| {
+            ((claim, place), ClaimedWrite { progress: Arc::clone(&progress), bytes_behind })
+        }));
+        self.sessions.fetch_add(1, SeqCst);
+        let claims = claims.iter().map(|(claim, _)| *claim).collect();
+        Publication { table: Arc::clone(self), place, claims, progress }
+    }
+
+    /// A user's write on another shard that must run before one with the claims `own` at `place`.
+    pub(super) fn ahead_of(
+        &self,
+        (shard, user): (usize, u16),
+        place: u64,
+        own: &[Claim],
+    ) -> Option<ClaimedWrite> {
+        let writes = self.writes.read();
+        let is_ahead = |((_, earlier), write): &(&(Claim, u64), &ClaimedWrite)| {
+            *earlier < place
+                && write.progress.shard != shard
+                && write.progress.user.load(SeqCst) == u32::from(user)
+                && !write.has_ended()
+        };
+        let last = |claim: &Claim| writes.range((*claim, 0)..(*claim, place)).rfind(is_ahead);
+        let found = match own.contains(&Claim::Everything) {
+            true => writes.iter().find(is_ahead),
+            false => own.iter().chain([&Claim::Everything]).find_map(last),
+        };
+        found.map(|(_, write)| write.clone())
+    }
+}
+
+/// A session's entries in the table. They end with this value, also if its engine restarts.
+#[derive(Debug)]
+pub(super) struct Publication {
+    table: Arc<SharedClaims>,
+    place: u64,
+    claims: Vec<Claim>,
+    progress: Arc<Progress>,
+}
+
+impl Publication {
+    pub(super) fn update(&self, user: Option<u16>, bytes_left: usize) {
+        self.progress.user.store(user.map_or(NO_USER, u32::from), SeqCst);
+        self.progress.bytes_left.fetch_min(bytes_left, SeqCst);
+    }
+}
+
+impl Drop for Publication {
+    fn drop(&mut self) {
+        self.update(None, 0);
+        self.table.sessions.fetch_sub(1, SeqCst);
+        let mut writes = self.table.writes.write();
+        for claim in &self.claims {
+            writes.remove(&(*claim, self.place));
+        }
+    }
+}
