@@ -4,8 +4,8 @@
 #     clients.sh [HOST:PORT [python|node|rust|applications|quick|SETUP ...]]
 #
 # With an empty address, it starts its own servers. `applications` then means all setups: redis,
-# one-group, two-groups, pinned and advised. `make test-full` runs `quick`: a few applications that
-# are quick to install and to run.
+# one-group, two-groups, pinned, advised and adopted. `make test-full` runs `quick`: a few
+# applications that are quick to install and to run.
 #
 # CODIS_LOADTEST_BINARY names an existing build, next to the other programs. CODIS_CLIENTS_PACKAGES
 # names a folder that keeps the packages of applications for the next run. CODIS_CLIENTS_PROGRAMS
@@ -21,6 +21,8 @@ all=loadtest/clients/applications
 recent_release=redis-8.8
 # How long a program may run.
 limit_s=150
+# How many programs the setup `adopted` tests at a time.
+adopted_lanes=3
 read -ra selected <<<"${CODIS_CLIENTS_PROGRAMS:-}"
 # Some programs import others, which must leave no files in the repository.
 export PYTHONDONTWRITEBYTECODE=1
@@ -105,7 +107,8 @@ rust() {
         --target-dir "$folder/rust" -- "$address"
 }
 
-# Sets `name` and `command` for the test program in this file. The command still needs a database.
+# Sets `name` and `command` for the test program in this file. The command still needs an address
+# and a database.
 describe() {
     name=$(basename "${1%.*}")
     case $1 in
@@ -114,7 +117,7 @@ describe() {
     *.php) command=(php "$1") ;;
     *.rb) command=(ruby "$1") ;;
     esac
-    command=(timeout "$limit_s" "${command[@]}" "$address")
+    command=(timeout "$limit_s" "${command[@]}")
 }
 
 # Records the result of the program `name`, and prints the text. A failure also shows its output.
@@ -122,7 +125,7 @@ record() {
     echo "$setup $1 $name" >>"$folder/results"
     if [ "$1" = fails ]; then
         printf 'error: %s: %s %s\n%s\n' "$setup" "$name" "$2" \
-            "$(tail -n 20 "$folder/$setup.output")" >&2
+            "$(tail -n 20 "$folder/$setup.$name.output")" >&2
     else
         echo "$setup: $name $2"
     fi
@@ -138,7 +141,7 @@ every_program_must_work() {
         [[ $setup = two-groups || $setup = server ]] &&
             known=$(sed -n "s/^$name: //p" $all/refused.txt)
         # In the background, so that a signal ends it at once.
-        "${command[@]}" 0 >"$folder/$setup.output" 2>&1 &
+        "${command[@]}" "$address" 0 >"$folder/$setup.$name.output" 2>&1 &
         code=0
         wait $! || code=$?
         if [ $code = 0 ]; then
@@ -161,14 +164,44 @@ advice_must_make_every_program_work() {
         grep -q "^$(basename "${file%.*}"): " $all/refused.txt || continue
         start_cluster 2
         describe "$file"
-        scripts/clients-advice.sh "$bins/codis-admin" "${command[@]}" \
-            >"$folder/advice" 2>"$folder/$setup.output" &
+        scripts/clients-advice.sh "$bins/codis-admin" "${command[@]}" "$address" \
+            >"$folder/advice" 2>"$folder/$setup.$name.output" &
         if wait $!; then
             record works "works after: $(paste -sd ';' "$folder/advice")"
         else
             record fails "fails after: $(paste -sd ';' "$folder/advice")"
         fi
         end_jobs
+    done
+}
+
+# Adopts and splits a new Redis for each of these programs that no other lane has taken. It runs in
+# a subshell.
+adoption_lane() {
+    local file name command steps
+    trap end_jobs EXIT
+    for file in "$@"; do
+        describe "$file"
+        steps=$folder/$setup.$name.steps
+        (set -o noclobber && : >"$steps") 2>/dev/null || continue
+        "$packages/python/bin/python" loadtest/clients/adopted.py "$bins" "$server" \
+            "${command[@]}" >"$steps" 2>"$folder/$setup.$name.output" &
+        if wait $!; then
+            record works "works after: $(paste -sd ';' "$steps")"
+        else
+            record fails "fails after: $(paste -sd ';' "$steps")"
+        fi
+    done
+}
+
+every_program_must_survive_adoption() {
+    local lane lanes=()
+    for _ in $(seq $adopted_lanes); do
+        adoption_lane "$@" &
+        lanes+=($!)
+    done
+    for lane in "${lanes[@]}"; do
+        wait "$lane"
     done
 }
 
@@ -254,6 +287,7 @@ test_programs() {
         every_program_must_work_while_slots_move \
             "$(python3 -c 'import zlib; print(zlib.crc32(b"db0") % 1024)')"
         ;;
+    adopted) every_program_must_survive_adoption "${programs[@]}" ;;
     advised) advice_must_make_every_program_work "${programs[@]}" ;;
     esac
 }
@@ -318,12 +352,13 @@ for part in "$@"; do
     node,*) node_libraries ;;
     rust,*) rust ;;
     quick,*) quick ;;
-    applications,) setups+=(redis one-group two-groups pinned advised) ;;
+    applications,) setups+=(redis one-group two-groups pinned advised adopted) ;;
     applications,*) setups+=(server) ;;
-    redis, | one-group, | two-groups, | pinned, | advised,) setups+=("$part") ;;
+    redis, | one-group, | two-groups, | pinned, | advised, | adopted,) setups+=("$part") ;;
     *)
         echo "usage: scripts/clients.sh [HOST:PORT [python|node|rust|applications|quick ...]]" >&2
-        echo "       scripts/clients.sh '' [redis|one-group|two-groups|pinned|advised ...]" >&2
+        echo "       scripts/clients.sh ''" \
+            "[redis|one-group|two-groups|pinned|advised|adopted ...]" >&2
         exit 2
         ;;
     esac

@@ -36,6 +36,7 @@ def check
   queues = %w[critical default mailers low]
   Sidekiq.redis { |redis| redis.del("sidekiq-notes") }
   [Sidekiq::RetrySet, Sidekiq::DeadSet].each { |set| set.new.clear }
+  Sidekiq::Stats.new.reset
   queues.reverse_each { |queue| 3.times { |i| Note.set(queue: queue).perform_async("#{queue} #{i}") } }
   expect(queues.map { |queue| Sidekiq::Queue.new(queue).size }, [3, 3, 3, 3])
 
