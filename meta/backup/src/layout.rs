@@ -101,7 +101,7 @@ impl Layout {
         let mut slots: Vec<SlotRun> = Vec::new();
         for slot in &state.slots {
             let target = slot.action.iter().map(|action| &action.target);
-            let copies_at = target.chain(&slot.leftovers_at).chain(&slot.swept_at).copied();
+            let copies_at = target.chain(&slot.leftovers_at).copied();
             let run = SlotRun { count: 1, group: slot.group, copies_at: copies_at.collect() };
             match slots.last_mut() {
                 Some(last) if (last.group, &last.copies_at) == (run.group, &run.copies_at) => {

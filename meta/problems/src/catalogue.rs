@@ -1054,11 +1054,19 @@ table! { (Severity, Effect, Remedy);
     // Replies to calls about slots.
     DefaultRulesRemoved {} Note None ListPlacement
         "the servers already have keys, stored in the slots of their names. So the default placement rules of new \
-         products were removed, and `script_keys` and `maint_notifications` have their defaults. \
-         `codis-admin placement add` adds rules and moves the keys accordingly"
-        "服务器上已有按名称存入槽位的键，因此已移除新产品的默认放置规则，\
-         `script_keys` 和 `maint_notifications` 也已恢复默认值。\
+         products were removed, and `maint_notifications` has its default. So has `script_keys`, unless one group has \
+         got all slots. `codis-admin placement add` adds rules and moves the keys accordingly"
+        "服务器上已有按名称存入槽位的键，因此已移除新产品的默认放置规则，`maint_notifications` 已恢复默认值。\
+         除非一个组获得了全部槽位，`script_keys` 也已恢复默认值。\
          `codis-admin placement add` 可添加规则并相应地迁移键";
+    RequestsWatched { time } Note None None
+        "proxies have watched for {time} which keys are used together. This plan knows no program that has not run \
+         through them in that time"
+        "代理已观察哪些键被一起使用，时长 {time}。此计划不了解在此期间未通过代理运行的程序";
+    RuleShadowed { rule, earlier } Note None ListPlacement
+        "the rule for {rule} does not apply where earlier rules match: {earlier}. `placement add --replace` removes \
+         these in the same step"
+        "{rule} 的规则不适用于更早的规则所匹配的键：{earlier}。`placement add --replace` 会在同一步中移除这些规则";
     KeysUnreachable { group, key } Note DataLoss None
         "group {group} has keys in slots that belong to other groups, so clients will not find them; one is \
          \"{key}\". `codis-admin import` moves keys to where they belong"

@@ -64,6 +64,10 @@ table! { ();
     RulesChanged { removed, added }
         "placement rules are changed from {removed} to {added}" "放置规则已由 {removed} 变更为 {added}";
     RulesAdvanced { step } "placement rules: {step}" "放置规则：{step}";
+    ScriptKeysRefused {}
+        "a move has found misplaced keys: until it ends, scripts cannot use keys of other servers"
+        "迁移发现了放错位置的键：迁移结束前，脚本不能使用其他服务器上的键";
+    RequestsRecorded {} "requests that need keys of several slots are recorded" "已记录需要多个槽位的键的请求";
     RulesSwept { group } "group {group} has no keys of past placement rules" "组 {group} 已没有旧放置规则的键";
     PromotionBegun { group, server }
         "group {group}: {server} will become its master" "组 {group}：{server} 将成为主节点";
@@ -240,6 +244,14 @@ table! { ();
     UseDatabase { command }
         "give the program its own database, as in redis://proxy/1, and keep that on one server: {command}"
         "请让该程序使用自己的数据库，例如 redis://proxy/1，并将其保留在一台服务器上：{command}";
+    KeepDatabase { database, command }
+        "keep all of database {database} on one server, also the keys of other programs: {command}"
+        "请将整个数据库 {database}（包括其他程序的键）保留在一台服务器上：{command}";
+    LoadAgain { command }
+        "load this code again through a proxy, call it, and repeat the plan (client libraries send scripts again \
+         after SCRIPT FLUSH). Or keep its whole database on one server: {command}"
+        "请通过代理重新加载并调用这段代码，然后重新生成计划（客户端库会在 SCRIPT FLUSH 之后重新发送脚本）。\
+         或将其整个数据库保留在一台服务器上：{command}";
     UseOneGroup {}
         "these requests need all data on one server, and no rule helps: stop sending them, or keep one group"
         "这些请求需要所有数据位于同一台服务器，任何规则都无济于事：请停止发送，或只保留一个组";

@@ -314,6 +314,12 @@ table! { ();
          may be the only copy: save them, or cancel the move. It continues by itself if they are gone"
         "{server} 有 {count} 个键占用了待复制键的位置，且不是迁移遗留的：{keys}。\
          它们可能没有其他副本：请保存它们，或取消迁移。这些键不在之后，迁移会自行继续";
+    KeysExistTwice { server, owner, count, keys }
+        "{count} keys on {server} also exist on their owner {owner}: {keys}. The leader's log has \
+         all names. Delete the wrong value of each on its server, and the move continues. \
+         `config set script_keys=refuse` stops scripts from writing more"
+        "{server} 上有 {count} 个键在其所属服务器 {owner} 上也存在：{keys}。领导者的日志中有全部键名。\
+         请在相应服务器上删除每个键的错误值，之后迁移会继续。`config set script_keys=refuse` 可阻止脚本继续写入";
     OlderTarget { server, source, error }
         "{server} cannot read what {source} writes ({error}), because it is an older release: move keys to servers \
          of the same release or a newer one"

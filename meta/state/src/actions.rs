@@ -85,8 +85,13 @@ pub(super) fn create(data: &mut pb::State, change: &pb::SlotActionCreate) -> Res
     for (slot, target) in moves {
         data.order_last += 1;
         let phase = Some(Phase::Pending(Pending {}));
-        let action =
-            pb::SlotAction { target, order: data.order_last, failure: String::new(), phase };
+        let action = pb::SlotAction {
+            target,
+            order: data.order_last,
+            failure: String::new(),
+            refuses_script_keys: false,
+            phase,
+        };
         let slot = &mut data.slots[slot];
         slot.action = Some(action);
         slot.given_up.clear();

@@ -7,7 +7,7 @@ use super::refusal::Refusal;
 use super::text::ranges;
 use super::{
     actions, backups, barrier, goal, groups, hours, identity, losses, members, pairing,
-    placement_rules, product, promotion, proxies, recovery, restore, risks, sentinels,
+    placement_rules, product, promotion, proxies, recovery, restore, risks, script_keys, sentinels,
     server_settings, settings, slots, spares, sweeps, sync, users, version,
 };
 use codis_problems::{Phrase, phrase};
@@ -76,6 +76,8 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::ServerSetAddress(change) => groups::set_address(data, change),
         Change::FenceAdvance(change) => barrier::advance_fence(data, change),
         Change::MemberStarted(change) => members::started(data, change),
+        Change::ScriptKeysRefuse(change) => script_keys::refuse(data, change),
+        Change::RequestsSeen(change) => script_keys::record(data, change),
         Change::HourPassed(change) => hours::passed(data, change),
         // `version.rs` has the rule of a raise.
         Change::MemberChange(_) | Change::VersionRaise(_) => Ok(()),
@@ -108,6 +110,7 @@ pub(super) fn may_be_seen_by_proxies(change: &Change) -> bool {
             | Change::SweepsUndone(_)
             | Change::PlacementSwept(_)
             | Change::HourPassed(_)
+            | Change::RequestsSeen(_)
             | Change::ServerSettingsSet(_)
             | Change::BackupResult(_)
             | Change::Flush(_)
@@ -300,6 +303,8 @@ pub fn describe(change: &Change) -> Phrase {
             "" => phrase!(MemberRemoved { member: it.id }),
             address => phrase!(MemberAdded { member: it.id, address }),
         },
+        Change::ScriptKeysRefuse(_) => phrase!(ScriptKeysRefused {}),
+        Change::RequestsSeen(_) => phrase!(RequestsRecorded {}),
         Change::HourPassed(it) => phrase!(HoursPassed { hours: it.hours }),
         Change::VersionRaise(_) => phrase!(VersionRaised {}),
         Change::StateRestore(_) => phrase!(BackupRestored {}),

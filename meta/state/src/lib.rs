@@ -42,6 +42,7 @@ mod refusal;
 pub mod restore;
 mod retries;
 pub mod risks;
+pub mod script_keys;
 pub mod scripts;
 mod sentinels;
 pub mod server_settings;

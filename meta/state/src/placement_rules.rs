@@ -177,7 +177,7 @@ pub(super) fn edit(data: &mut pb::State, change: &pb::PlacementEdit) -> Result<(
     } else if rules != placement.rules {
         super::recovery::refuse_doubt(data)?;
         let phase = Some(Phase::Pending(Pending {}));
-        placement.change = Some(pb::PlacementChange { rules, failure: String::new(), phase });
+        placement.change = Some(pb::PlacementChange { rules, phase, ..Default::default() });
     }
     data.placement = Some(placement);
     Ok(())

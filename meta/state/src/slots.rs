@@ -117,7 +117,7 @@ fn note(groups: &mut Vec<u32>, group: u32) {
     groups.drain(..surplus);
 }
 
-/// Whether a group's keys of a slot are leftovers.
+/// Whether a group has leftovers of a slot, or would have them again with older data.
 pub fn has_leftovers_at(slot: &pb::Slot, group: u32) -> bool {
     slot.leftovers_at.contains(&group) || slot.swept_at.contains(&group)
 }

@@ -54,14 +54,9 @@ pub fn of(data: &pb::State) -> pb::Topology {
 }
 
 fn rules(data: &pb::State) -> pb::ProxyRules {
-    let script_keys = match settings::text(data, Setting::ScriptKeys) {
-        "refuse" => pb::ScriptKeys::Refuse,
-        "report" => pb::ScriptKeys::Report,
-        _ => pb::ScriptKeys::Off,
-    };
     let leaves_it = settings::number(data, Setting::FailoverAfter) == 0;
     pb::ProxyRules {
-        script_keys: script_keys.into(),
+        script_keys: crate::script_keys::in_force(data).into(),
         manual_failover: leaves_it && data.sentinels.is_empty(),
         maint_notifications: settings::flag(data, Setting::MaintNotifications),
         checks_functions: data.version >= version::V5,

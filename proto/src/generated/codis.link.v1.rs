@@ -588,7 +588,8 @@ pub struct CrossSlot {
     /// got no error because `script_keys` is `report`.
     #[prost(uint64, tag = "7")]
     pub strayed: u64,
-    /// Set if a script may be wrong for another reason than these keys. `strayed` is then above 0.
+    /// Set if a script may be wrong for another reason than these keys. `strayed` is then above 0,
+    /// unless one group has all slots.
     #[prost(enumeration = "ScriptDoubt", tag = "8")]
     pub doubt: i32,
     /// The digest of the latest such script, or the name of the function.
@@ -814,6 +815,8 @@ pub enum ScriptDoubt {
     NotLua = 4,
     /// The function's library on the server has no checks.
     PlainLibrary = 5,
+    /// It was called by its digest, and no proxy has its text.
+    UnknownText = 6,
 }
 impl ScriptDoubt {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -828,6 +831,7 @@ impl ScriptDoubt {
             Self::TooLarge => "SCRIPT_DOUBT_TOO_LARGE",
             Self::NotLua => "SCRIPT_DOUBT_NOT_LUA",
             Self::PlainLibrary => "SCRIPT_DOUBT_PLAIN_LIBRARY",
+            Self::UnknownText => "SCRIPT_DOUBT_UNKNOWN_TEXT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -839,6 +843,7 @@ impl ScriptDoubt {
             "SCRIPT_DOUBT_TOO_LARGE" => Some(Self::TooLarge),
             "SCRIPT_DOUBT_NOT_LUA" => Some(Self::NotLua),
             "SCRIPT_DOUBT_PLAIN_LIBRARY" => Some(Self::PlainLibrary),
+            "SCRIPT_DOUBT_UNKNOWN_TEXT" => Some(Self::UnknownText),
             _ => None,
         }
     }

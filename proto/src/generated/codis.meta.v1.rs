@@ -129,6 +129,30 @@ pub struct State {
     /// Set while the product is a standby or has one. Since cluster version 5.
     #[prost(message, optional, tag = "36")]
     pub pairing: ::core::option::Option<Pairing>,
+    /// Since cluster version 6.
+    #[prost(message, optional, tag = "37")]
+    pub requests_seen: ::core::option::Option<RequestsSeen>,
+}
+/// Examples of the requests that need keys of several slots, and that no placement rule allows.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RequestsSeen {
+    /// For how long proxies have watched while one group had all slots.
+    #[prost(uint64, tag = "1")]
+    pub watched_s: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub kinds: ::prost::alloc::vec::Vec<requests_seen::Kind>,
+}
+/// Nested message and enum types in `RequestsSeen`.
+pub mod requests_seen {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Kind {
+        /// An encoded codis.link.v1.CrossSlot.
+        #[prost(bytes = "vec", tag = "1")]
+        pub cross_slot: ::prost::alloc::vec::Vec<u8>,
+        /// `State.hours` when it was last seen.
+        #[prost(uint64, tag = "2")]
+        pub hour: u64,
+    }
 }
 /// A product's part in a pair of a primary and its standby: see docs/internals/standby.md.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -803,6 +827,9 @@ pub struct PlacementChange {
     /// Why the last attempt failed; empty if none did.
     #[prost(string, tag = "2")]
     pub failure: ::prost::alloc::string::String,
+    /// See ScriptKeysRefuse. Since cluster version 6.
+    #[prost(bool, tag = "6")]
+    pub refuses_script_keys: bool,
     #[prost(oneof = "placement_change::Phase", tags = "3, 4, 5")]
     pub phase: ::core::option::Option<placement_change::Phase>,
 }
@@ -893,6 +920,9 @@ pub struct SlotAction {
     /// Why the last attempt failed; empty if none did.
     #[prost(string, tag = "3")]
     pub failure: ::prost::alloc::string::String,
+    /// See ScriptKeysRefuse. Since cluster version 6.
+    #[prost(bool, tag = "8")]
+    pub refuses_script_keys: bool,
     #[prost(oneof = "slot_action::Phase", tags = "4, 5, 6, 7")]
     pub phase: ::core::option::Option<slot_action::Phase>,
 }
@@ -1656,7 +1686,7 @@ pub struct Command {
     pub proposer_version: u32,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75, 76"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75, 76, 77, 78"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -1793,7 +1823,19 @@ pub mod command {
         UsersChange(super::UsersChange),
         #[prost(message, tag = "76")]
         PairingChange(super::PairingChange),
+        #[prost(message, tag = "77")]
+        ScriptKeysRefuse(super::ScriptKeysRefuse),
+        #[prost(message, tag = "78")]
+        RequestsSeen(super::RequestsSeen),
     }
+}
+/// A move has found keys that scripts wrote on the wrong server. Until it ends, proxies act as with
+/// `script_keys=refuse`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScriptKeysRefuse {
+    /// The slots that move; none for a change of placement rules.
+    #[prost(uint32, repeated, tag = "1")]
+    pub slots: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProductCreate {

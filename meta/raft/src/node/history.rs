@@ -84,6 +84,7 @@ fn is_for_history(command: &pb::Command) -> bool {
             | Change::PlacementAdvance(_)
             | Change::PlacementSwept(_)
             | Change::MemberStarted(_)
+            | Change::RequestsSeen(_)
             | Change::HourPassed(_),
         )
         | None => false,

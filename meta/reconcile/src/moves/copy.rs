@@ -685,7 +685,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
 }
 
 /// Converts a time to live in ms from PTTL's format to RESTORE's, where 0 means none.
-fn time_to_live(left: i64) -> i64 {
+pub(super) fn time_to_live(left: i64) -> i64 {
     match left {
         // The key has no time to live, or has expired by now.
         i64::MIN..0 => 0,

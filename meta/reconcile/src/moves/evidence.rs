@@ -214,6 +214,27 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         self.gather(plan, &plan.source, owners).await
     }
 
+    /// The evidence for keys of `holder` that their owner has got up to a time and a position.
+    /// `None` while it is on its way.
+    pub(super) async fn evidence_for_writes(
+        &self,
+        plan: &Plan,
+        (old, holder): (&mut Link<N::Connection>, &GroupMaster),
+        (new, owner): (&mut Link<N::Connection>, &GroupMaster),
+        (since, position): (Duration, &pb::Receipt),
+    ) -> Result<Option<Evidence>, Trouble> {
+        if plan.rules.durability != Durability::None {
+            self.settle_on_replicas(new, &plan.rules, owner).await?;
+            let is_saved = !self.group_persists(old, holder.group).await?
+                || self.save(new, since).await? == Disk::Saved;
+            if !is_saved || !self.is_on_own_replicas(new, owner, position).await? {
+                return Ok(None);
+            }
+        }
+        let witnesses = vec![(owner.clone(), new.run_id.clone())];
+        Ok(Some(Evidence { slots: Vec::new(), witnesses }))
+    }
+
     async fn gather(
         &self,
         plan: &Plan,

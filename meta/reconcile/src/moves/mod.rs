@@ -28,7 +28,6 @@ mod exclusion;
 mod files;
 mod filling;
 mod follow;
-mod foreign;
 mod foreign_counts;
 mod functions;
 mod handover;
@@ -36,6 +35,7 @@ pub(crate) mod indexes;
 mod keys;
 mod link;
 mod memory;
+mod misplaced;
 mod names;
 mod placing;
 mod plan;
@@ -136,6 +136,8 @@ pub struct Mover<'a, M, S, N> {
     saves: Saves,
     inquiries: Inquiries,
     checks: Mutex<Checks>,
+    /// The misplaced keys that the log has named, with the groups that hold them.
+    logged_conflicts: Mutex<BTreeSet<(u32, keys::Named)>>,
     /// For each pair of a source and a target, the run of the target in which old keys were removed
     /// last.
     cleared: Mutex<BTreeMap<(u32, u32), String>>,
@@ -174,6 +176,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             saves: Saves::default(),
             inquiries: Inquiries::default(),
             checks: Mutex::default(),
+            logged_conflicts: Mutex::default(),
             cleared: Mutex::default(),
             plans: AsyncMutex::default(),
         }

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use codis_conventions::slots;
 use codis_proto::meta::v1 as pb;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
 use futures_util::future::{join, join_all};
@@ -24,7 +23,9 @@ use super::backoff::Backoffs;
 use super::copy::Copying;
 use super::destinations::Destinations;
 use super::exclusion::Moment;
+use super::misplaced::Misplaced;
 use super::plan::{Placing, Plan};
+use super::returned::swept_slots;
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
 use crate::fence::barriers::Barrier;
@@ -67,6 +68,17 @@ fn latest(mut receipts: Vec<pb::Receipt>) -> Result<Vec<pb::Receipt>, Trouble> {
 fn barrier_of(state: &pb::State, epoch: u64) -> Option<Barrier> {
     let at_it = Placing::of(state)?.barrier == epoch;
     at_it.then(|| Barrier::of(state, epoch, &groups_with_slots(state)))
+}
+
+/// Tells whether rules still change as planned. Slots that have begun to move since the plan was
+/// made bring keys that must stay.
+fn still_changes(placing: &Placing) -> impl Fn(&pb::State) -> bool + Clone + Send + use<> {
+    let planned = Arc::clone(&placing.change);
+    move |state| {
+        Placing::is_wanted(state)
+            && groups_of_slots(state) == planned.groups
+            && state.slots.iter().all(|slot| slot.leftovers_at.is_empty())
+    }
 }
 
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
@@ -180,7 +192,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         worst(caught_up.await)
     }
 
-    /// Removes leftover keys where keys will be copied to.
+    /// Removes the copies of earlier attempts, and brings misplaced keys to their owners.
     pub(super) async fn clear_destinations(
         &self,
         placing: &Placing,
@@ -188,7 +200,33 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     ) -> Result<(), Trouble> {
         self.refuse_shared_servers(placing).await?;
         let with_others = placing.sources.iter().filter(|plan| !plan.targets.is_empty());
-        worst(join_all(with_others.map(|plan| self.clear_home(placing, plan, moment))).await)
+        let cleared =
+            join_all(with_others.map(|plan| self.clear_home(placing, plan, moment))).await;
+        let mut all = Vec::new();
+        worst(cleared.into_iter().map(|own| own.map(|own| all.push(own))).collect())?;
+        let mut due = Vec::new();
+        for (plan, mut misplaced) in placing.sources.iter().zip(all) {
+            for owner in plan.targets.values() {
+                let own =
+                    misplaced.take(|slot| placing.change.groups[slot as usize] == owner.group);
+                due.extend((!own.is_empty()).then_some((plan, [&plan.source, owner], own)));
+            }
+        }
+        if due.is_empty() {
+            return Ok(());
+        }
+        // Scripts keep their keys while the change waits for an operator.
+        for (plan, groups, keys) in &due {
+            let conflicts = self.conflicts(plan, *groups, keys).await?;
+            if !conflicts.is_empty() {
+                return Err(Trouble::Unfit(conflicts.in_conflict(*groups)));
+            }
+        }
+        self.refuse_script_keys(Vec::new()).await?;
+        for (plan, groups, keys) in &due {
+            self.bring_to_owner((plan, moment), *groups, keys, still_changes(placing)).await?;
+        }
+        Err(Trouble::Stale)
     }
 
     /// Fails if two groups use the same server: removing leftovers of one would delete data of the
@@ -205,36 +243,36 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         Ok(())
     }
 
+    /// Removes the copies on one group. Returns the product's misplaced keys there that the change
+    /// concerns.
     async fn clear_home(
         &self,
         placing: &Placing,
         plan: &Plan,
         moment: &Moment,
-    ) -> Result<(), Trouble> {
+    ) -> Result<Misplaced, Trouble> {
         let (change, group) = (&placing.change, plan.source.group);
+        let swept = self.member.read_stale(move |state| swept_slots(state, group)).await?;
+        let is_data = |slot: u32| placing.has_script_keys || swept.contains(&slot);
         let judge = |database, key: &[u8]| {
-            let comes = change.group_before(database, key) != group
-                && change.group_after(database, key) == group;
             let slot = change.before.place(database, key);
-            let is_swept = |slot: u16| placing.swept_at[usize::from(slot)].contains(&group);
-            // A write may have come late, by other placement rules.
-            let is_left = placing.copying || is_swept(slot) || is_swept(slots::slot(key));
-            comes.then_some((u32::from(slot), is_left))
-        };
-        // Slots that have begun to move since the plan was made bring keys that must stay.
-        let planned = Arc::clone(change);
-        let still = move |state: &pb::State| {
-            Placing::is_wanted(state)
-                && groups_of_slots(state) == planned.groups
-                && state.slots.iter().all(|slot| slot.leftovers_at.is_empty())
+            if change.groups[usize::from(slot)] == group {
+                return None;
+            }
+            let comes = change.group_after(database, key) == group;
+            let is_concerned =
+                change.before.slot(database, key) != change.after.slot(database, key);
+            (comes || is_concerned && !placing.copying && is_data(slot.into()))
+                .then_some((slot.into(), comes && placing.copying))
         };
         // Rules change only when no group has old copies of slots.
         let evidence = self.evidence_for_room(plan, &plan.source, &[]).await?;
-        let means = (judge, still);
-        let foreign = self.clear(plan, moment, (&plan.source, &evidence), means).await?;
-        match foreign.into_values().next() {
-            Some(foreign) => Err(Trouble::Unfit(foreign.reason(&plan.source.address))),
-            None => Ok(()),
+        let means = (judge, still_changes(placing));
+        let mut found = self.clear(plan, moment, (&plan.source, &evidence), means).await?;
+        let unknown = found.take(|slot| !is_data(slot));
+        match unknown.is_empty() {
+            true => Ok(found),
+            false => Err(Trouble::Unfit(unknown.of_unknown_origin(&plan.source))),
         }
     }
 

@@ -10,7 +10,8 @@ use codis_state::identity::{self, Twins};
 use codis_state::placement::Placement;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
 use codis_state::settings::{self, Setting};
-use codis_state::{actions, recovery, slots};
+use codis_state::version::V6;
+use codis_state::{actions, recovery, script_keys};
 use pb::slot_action;
 
 /// The phase of a slot's move, with the epoch that identifies it.
@@ -306,8 +307,8 @@ pub(super) struct Placing {
     pub(super) waits: bool,
     /// The last recorded failure.
     pub(super) failure: String,
-    /// By slot, the groups whose copies of its keys are leftovers.
-    pub(super) swept_at: Vec<Vec<u32>>,
+    /// Misplaced keys count as written by scripts, wherever they are.
+    pub(super) has_script_keys: bool,
 }
 
 impl Placing {
@@ -362,7 +363,7 @@ impl Placing {
             waits: !all.leftovers_at.is_empty() || state.slots.iter().any(moves),
             has_doubts: !recovery::in_doubt(state).is_empty(),
             failure: next.failure.clone(),
-            swept_at: state.slots.iter().map(|slot| slot.swept_at.clone()).collect(),
+            has_script_keys: state.version >= V6 && script_keys::may_have_misplaced(state),
             change,
         })
     }
@@ -397,7 +398,7 @@ fn all_moves(state: &pb::State) -> Vec<SlotMove> {
                 slot_action::Phase::Migrating(_) => return None,
             },
             copying: !matches!(action.phase, Some(slot_action::Phase::Pending(_))),
-            leftovers: slots::has_leftovers_at(slot, action.target),
+            leftovers: slot.leftovers_at.contains(&action.target),
         })
     };
     let mut all: Vec<SlotMove> = state.slots.iter().enumerate().filter_map(one).collect();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use codis_conventions::reserved::SWEPT_KEY;
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V4;
+use codis_state::version::{V4, V6};
 use codis_state::{identity, sweeps};
 use pb::command::Change;
 
@@ -54,6 +54,13 @@ impl Default for Checks {
 fn last_sweep(state: &pb::State, group: u32) -> u64 {
     let sweeps = state.groups.get(&group).into_iter().flat_map(|group| &group.sweeps);
     sweeps.map(|sweep| sweep.number).max().unwrap_or(0)
+}
+
+/// The slots whose keys on a group are newer than their sweep, once [`Mover::check_sweeps`] has
+/// found no old copies there. Before cluster version 6, nothing follows from that.
+pub(super) fn swept_slots(state: &pb::State, group: u32) -> BTreeSet<u32> {
+    let slots = sweeps::undone(state, group, 0).map(|(slot, _)| slot);
+    slots.filter(|_| state.version >= V6).collect()
 }
 
 /// Gives the server's data the sweep `number`, unless it lacks the sweep `least`. Returns the
@@ -105,7 +112,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let checked = self.check_sweeps(group).await;
             let mut checks = self.checks.lock();
             match checked {
-                Ok(()) => {
+                Ok(_) => {
                     checks.retries.reset(&group);
                     checks.runs.insert(group, (run, self.net.now()));
                 }
@@ -119,7 +126,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         Ok(())
     }
 
-    async fn check_sweeps(&self, group: u32) -> Result<(), Trouble> {
+    /// Returns whether old copies have returned.
+    pub(super) async fn check_sweeps(&self, group: u32) -> Result<bool, Trouble> {
         let moment = self.exclusion.moment();
         let read = move |state: &pb::State| {
             let place = plan::place(state, state.groups.get(&group)?, &identity::twins(state))?;
@@ -130,7 +138,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         // No number is high enough, so this only reads.
         let number = mark(&mut link, u64::MAX, 0).await?;
         if number >= last {
-            return Ok(());
+            return Ok(false);
         }
         let run_id = link.run_id.clone();
         // In either case it has lost only the number, by eviction or a flush.
@@ -145,11 +153,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             || !self.has_old_copies(&mut link, group, number).await?
         {
             let _inside = self.exclusion.enter(&moment, [group, group]).ok_or(Trouble::Stale)?;
-            return mark(&mut link, 0, last).await.map(drop);
+            return mark(&mut link, 0, last).await.map(|_| false);
         }
         tracing::warn!("{} has older data, with copies of keys that have moved", place.address);
         let change = Change::SweepsUndone(pb::SweepsUndone { group, number });
-        self.member.step(change, 0).await?.map(drop).map_err(|_| Trouble::Stale)
+        self.member.step(change, 0).await?.map(|_| true).map_err(|_| Trouble::Stale)
     }
 
     /// Whether a server has any key that a sweep after `number` has removed. A server that was

@@ -5,26 +5,22 @@ use std::sync::Arc;
 
 use codis_conventions::reserved::WAIT_KEY;
 use codis_conventions::server_errors::Condition;
-use codis_conventions::slots::slot as own_slot;
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
-use codis_state::slots::has_leftovers_at;
 use pb::SlotStep;
 
 use super::evidence::Evidence;
-use super::exclusion::Moment;
-use super::foreign::Foreign;
+use super::exclusion::{Inside, Moment};
 use super::foreign_counts::ForeignCounts;
 use super::link::{CALL_MAX, Link};
+use super::misplaced::Misplaced;
 use super::plan::{GroupMaster, Plan, Rules, SlotMove, are_in_force};
+use super::returned::swept_slots;
 use super::trouble::{Trouble, unfit};
 use super::walk::{Page, SCAN_COUNT, Walk};
 use super::{Member, Mover, Servers};
 use crate::server::Marks;
 use codis_client::{Net, Request, Value, request};
-
-/// How many keys a message names.
-const NAMED_MAX: usize = 3;
 
 /// Returns a value as DUMP writes it. After the DEL, a server that is out of memory accepts SET.
 const WRITE_AND_DUMP: &str = "\
@@ -50,15 +46,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         for (target, slots) in by_target {
             let Some(place) = plan.targets.get(&target) else { continue };
             match self.look_at_target(plan, moment, place, &slots).await {
-                Ok(mut foreign) => {
+                Ok(mut obstacles) => {
                     self.absent.answered(target);
                     for one in slots {
-                        match foreign.remove(&one.slot) {
+                        match obstacles.remove(&one.slot) {
                             None => ready.push(one),
-                            Some(foreign) => {
-                                let reason = foreign.reason(&place.address);
-                                self.put_off(&[one], &reason).await?;
-                            }
+                            Some(reason) => self.put_off(&[one], &reason).await?,
                         }
                     }
                 }
@@ -87,21 +80,39 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         Ok(ready)
     }
 
-    /// Looks for keys of the slots on their target, and removes leftovers. Returns the other keys,
-    /// by slot.
+    /// Clears a target of the keys of the slots. Returns why some remain, by slot.
     async fn look_at_target(
         &self,
         plan: &Plan,
         moment: &Moment,
         target: &GroupMaster,
         slots: &[SlotMove],
-    ) -> Result<BTreeMap<u32, Foreign>, Trouble> {
+    ) -> Result<BTreeMap<u32, Reason>, Trouble> {
         self.compare(plan, target).await?;
         if target.has_replicas || target.acks > 0 {
             // Better to wait now than to find out when everything has been copied.
             self.settle_on_replicas(&mut self.open(target).await?, &plan.rules, target).await?;
         }
-        self.remove_copies(plan, moment, target, slots).await
+        let mut unknown = self.remove_copies(plan, moment, target, slots).await?;
+        let (group, groups) = (target.group, [target, &plan.source]);
+        let swept = self.member.read_stale(move |state| swept_slots(state, group)).await?;
+        let (mut new, mut obstacles) =
+            (unknown.take(|slot| swept.contains(&slot)), BTreeMap::new());
+        if !new.is_empty() {
+            let conflicts = self.conflicts(plan, groups, &new).await?;
+            obstacles.extend(conflicts.slots().map(|slot| (slot, conflicts.in_conflict(groups))));
+            new.take(|slot| obstacles.contains_key(&slot));
+        }
+        if !new.is_empty() {
+            self.refuse_script_keys(new.slots().collect()).await?;
+            let (moves, own) = (still_move(plan, group, slots), BTreeSet::from_iter(new.slots()));
+            let still =
+                move |state: &pb::State| moves(state) && own.is_subset(&swept_slots(state, group));
+            self.bring_to_owner((plan, moment), groups, &new, still).await?;
+            return Err(Trouble::Stale);
+        }
+        obstacles.extend(unknown.slots().map(|slot| (slot, unknown.of_unknown_origin(target))));
+        Ok(obstacles)
     }
 
     /// Removes the leftovers of the slots on their target. Returns their other keys, by slot.
@@ -111,26 +122,14 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         moment: &Moment,
         target: &GroupMaster,
         slots: &[SlotMove],
-    ) -> Result<BTreeMap<u32, Foreign>, Trouble> {
+    ) -> Result<Misplaced, Trouble> {
         let evidence = self.evidence_for_room(plan, target, slots).await?;
         let leftovers: BTreeMap<u32, bool> =
             slots.iter().map(|one| (one.slot, one.leftovers)).collect();
-        let (from, group, wanted) = (plan.source.group, target.group, leftovers.clone());
-        let placement = Arc::clone(&plan.placement);
-        let still = move |state: &pb::State| {
-            // Keys that other moves or rules have brought since the plan was made must stay.
-            let moves = |slot: &u32| {
-                let slot = &state.slots[*slot as usize];
-                let is_target = |action: &pb::SlotAction| action.target == group;
-                slot.group == from && slot.action.as_ref().is_some_and(is_target)
-            };
-            are_in_force(&placement, state) && wanted.keys().all(moves)
-        };
-        let swept = self.member.read_stale(move |state: &pb::State| swept_at(state, group)).await?;
+        let still = still_move(plan, target.group, slots);
         let judge = |database, key: &[u8]| {
             let slot = u32::from(plan.placement.place(database, key));
-            // A write may have come late, by other placement rules.
-            Some((slot, *leftovers.get(&slot)? || swept.contains(&own_slot(key))))
+            Some((slot, *leftovers.get(&slot)?))
         };
         self.clear(plan, moment, (target, &evidence), (judge, still)).await
     }
@@ -230,18 +229,15 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             impl Fn(u32, &[u8]) -> Option<(u32, bool)>,
             impl Fn(&pb::State) -> bool + Clone + Send + 'static,
         ),
-    ) -> Result<BTreeMap<u32, Foreign>, Trouble> {
+    ) -> Result<Misplaced, Trouble> {
         let mut link = self.open(target).await?;
-        let mut foreign = BTreeMap::new();
+        let mut misplaced = Misplaced::default();
         let mut walk = Walk::begin(&mut link).await?;
         let mut removals: Vec<(u32, Request)> = Vec::new();
         let mut left = ForeignCounts::left();
         loop {
-            let inside = self.exclusion.enter(moment, [plan.source.group, target.group]);
-            let inside = inside.ok_or(Trouble::Stale)?;
-            let still = still.clone();
-            let rules = self.member.read_stale(move |state| still(state).then(|| Rules::of(state)));
-            let rules = rules.await?.ok_or(Trouble::Stale)?;
+            let groups = [plan.source.group, target.group];
+            let (inside, rules) = self.enter_while(moment, groups, still.clone()).await?;
             let databases: Vec<u32> = removals.iter().map(|(database, _)| *database).collect();
             let (count, requests) = (rules.scan_count(SCAN_COUNT), std::mem::take(&mut removals));
             let (answers, page) = walk.next_of(count, &mut link, requests).await?;
@@ -250,7 +246,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 return Err(link.refused("UNLINK", why));
             }
             let Some(page) = page else { break };
-            removals.extend(evidence.removal(left_over(page, &judge, &mut foreign)));
+            removals.extend(evidence.removal(left_over(page, &judge, &mut misplaced)));
             drop(inside);
             if !rules.scan_pause().is_zero() {
                 self.net.sleep(rules.scan_pause()).await;
@@ -258,7 +254,19 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         }
         link.ask(left.tell(self.net.now()), CALL_MAX).await?;
         self.note_cleared((plan.source.group, target.group), &link.run_id);
-        Ok(foreign)
+        Ok(misplaced)
+    }
+
+    /// Begins a step in two groups, if `still` is true for the state. Returns the settings too.
+    pub(super) async fn enter_while(
+        &self,
+        moment: &Moment,
+        groups: [u32; 2],
+        still: impl Fn(&pb::State) -> bool + Send + 'static,
+    ) -> Result<(Inside<'_>, Rules), Trouble> {
+        let inside = self.exclusion.enter(moment, groups).ok_or(Trouble::Stale)?;
+        let rules = self.member.read_stale(move |state| still(state).then(|| Rules::of(state)));
+        Ok((inside, rules.await?.ok_or(Trouble::Stale)?))
     }
 
     /// Makes the target read a value that the source has written: older releases cannot read the
@@ -287,28 +295,35 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 }
 
-/// The slots of other groups whose keys are leftovers at this group.
-pub(super) fn swept_at(state: &pb::State, group: u32) -> BTreeSet<u16> {
-    let slots = state.slots.iter().zip(0..);
-    let left = slots.filter(|(slot, _)| slot.group != group && has_leftovers_at(slot, group));
-    left.map(|(_, number)| number).collect()
+/// Tells whether slots still move as planned. Keys that other moves or rules have brought since the
+/// plan was made must stay.
+fn still_move(
+    plan: &Plan,
+    target: u32,
+    slots: &[SlotMove],
+) -> impl Fn(&pb::State) -> bool + Clone + Send + use<> {
+    let (source, placement) = (plan.source.group, Arc::clone(&plan.placement));
+    let slots: Arc<[u32]> = slots.iter().map(|one| one.slot).collect();
+    move |state| {
+        let moves = |slot: &u32| {
+            let slot = &state.slots[*slot as usize];
+            slot.group == source && slot.action.as_ref().is_some_and(|it| it.target == target)
+        };
+        are_in_force(&placement, state) && slots.iter().all(moves)
+    }
 }
 
-/// The leftover keys of a page. Foreign keys are counted.
+/// The leftover keys of a page. The others that `judge` names are added to `misplaced`.
 fn left_over(
     page: Page,
     judge: impl Fn(u32, &[u8]) -> Option<(u32, bool)>,
-    foreign: &mut BTreeMap<u32, Foreign>,
+    misplaced: &mut Misplaced,
 ) -> Page {
     let Page { database, keys } = page;
     let is_left_over = |key: &Vec<u8>| {
         let Some((slot, is_left_over)) = judge(database, key) else { return false };
         if !is_left_over {
-            let foreign = foreign.entry(slot).or_default();
-            foreign.count += 1;
-            if foreign.named.len() < NAMED_MAX {
-                foreign.named.push((database, key.clone()));
-            }
+            misplaced.add(slot, (database, key.clone()));
         }
         is_left_over
     };

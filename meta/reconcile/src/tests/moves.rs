@@ -88,22 +88,26 @@ async fn only_the_keys_of_the_slots_that_move_leave() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slot_moves_there_and_back_and_leftovers_are_removed_on_the_way() {
+async fn keys_written_since_the_sweep_survive_the_return_of_their_slots() {
     let (from, to) = (redis(), redis());
     fill(&from, 0, 300);
     let meta = meta_of(&[&from], &[&to]).await;
     let _drive = meta.drive("");
     queue(&meta, 0, 1023, 2).await;
     at_rest(&meta).await;
-    let moved = contents(&to);
-    // As if the source had been restarted from an old file.
-    for key in ["key:1", "stale"] {
-        assert_eq!(from.client().call(&["SET", key, "old"]), Value::ok());
-    }
+    run_all(&from, &["SET key:1 other", "SELECT 3", "SET new 1 EX 9000"]);
     queue(&meta, 0, 1023, 1).await;
+    meta.until("the others have moved", async || {
+        meta.state().await.slots.iter().filter(|slot| slot.action.is_some()).count() == 1
+    })
+    .await;
+    let why = failure(&meta, crc32fast::hash(b"key:1") as usize % 1024).await;
+    assert!(why.contains("on their owner") && why.contains("\"key:1\" (db 0)."), "{why}");
+    run_all(&to, &["DEL key:1"]);
     at_rest(&meta).await;
-    assert_eq!(contents(&from), moved);
-    assert_eq!(contents(&to), Contents::new());
+    let replies = from.client().pipeline(&["GET key:1", "SELECT 3", "TTL new"]);
+    assert!(replies[0] == Value::bulk("other") && replies[2].integer() > 8000, "{replies:?}");
+    assert_eq!((contents(&from).len(), contents(&to)), (301, Contents::new()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -112,6 +112,8 @@ fn doubt(kind: &CrossSlot, advice: &str, data: &pb::State) -> Option<Problem> {
         }
         ScriptDoubt::HiddenCode => reason!(HiddenCode {}),
         ScriptDoubt::TooLarge => reason!(ScriptTooLarge {}),
+        // Only plans name it.
+        ScriptDoubt::UnknownText => return None,
         ScriptDoubt::NotLua => reason!(NotLua {}),
         ScriptDoubt::PlainLibrary => reason!(PlainLibrary {}),
     };
