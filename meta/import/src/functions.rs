@@ -4,6 +4,7 @@ use crate::lane::Lane;
 use crate::{OnConflict, Result, Shared};
 use codis_client::Value;
 use codis_conventions::library::original;
+use codis_replication::payload;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// How much of an argument is shown.
@@ -23,6 +24,8 @@ pub(crate) async fn load(lane: &mut Lane, shared: &Shared, code: &[u8]) -> Resul
 /// All masters of a Redis Cluster have the same libraries, and clients send such commands to each.
 /// So it is no problem if another source has changed the target in the same way before.
 pub(crate) async fn run(lane: &mut Lane, shared: &Shared, args: &[&[u8]]) -> Result<()> {
+    let own = Vec::from_iter(args.iter().map(|arg| without_checks(args[0], arg)));
+    let args = &Vec::from_iter(own.iter().map(Vec::as_slice));
     let Value::Error(error) = lane.call(0, args).await? else {
         return Ok(());
     };
@@ -42,6 +45,15 @@ pub(crate) async fn run(lane: &mut Lane, shared: &Shared, args: &[&[u8]]) -> Res
     let words: Vec<String> = args.iter().map(|arg| shown(arg)).collect();
     shared.progress.trouble(format!("the target refused '{}': {error}", words.join(" ")));
     Ok(())
+}
+
+/// An argument of a command, with the clients' own code if it has libraries of a product.
+fn without_checks(command: &[u8], argument: &[u8]) -> Vec<u8> {
+    if !command.eq_ignore_ascii_case(b"FUNCTION") {
+        return argument.to_vec();
+    }
+    let dump = payload::with_libraries(argument, |code| original(&code).to_vec());
+    dump.unwrap_or_else(|| original(argument).to_vec())
 }
 
 /// Whether the target has a library with this code. `None` if it has none with that name.

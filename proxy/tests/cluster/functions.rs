@@ -2,7 +2,7 @@
 
 use crate::bed::Bed;
 use crate::scripts::{is_refused, key_on, problems};
-use codis_testbed::{Client, Value, eventually, not_tested};
+use codis_testbed::{Client, Redis, Value, encode, eventually, not_tested};
 
 const LIBRARY: &str = "#!lua name=shop
 local calls = 0
@@ -50,6 +50,7 @@ fn a_function_is_checked_as_a_script_is_and_clients_see_their_own_library() {
                 "LOAD",
                 "#!lua name=other\nredis.register_function('put', function() end)",
             ],
+            &["FUNCTION", "STATS"],
             &["FCALL", "PUT", "1", &own, &near, "more"],
             &["FCALL_RO", "put", "1", &own, &near],
             &["FCALL_RO", "read", "1", &own, &near],
@@ -66,13 +67,15 @@ fn a_function_is_checked_as_a_script_is_and_clients_see_their_own_library() {
         assert!(found == expected, "{:?}", client.run("FUNCTION LIST WITHCODE"));
     }
 
-    for wrong in ["5", "function() end, 3"] {
-        let library = format!("#!lua name=shop\nredis.register_function('put', {wrong})");
-        assert!(
-            client.call(&["FUNCTION", "LOAD", "REPLACE", &library]).error().is_some(),
-            "{wrong}"
-        );
+    let mut other = bed.servers[1][0].client();
+    other.run("CONFIG RESETSTAT");
+    for wrong in ["'put', 5", "'put', function() end, 3", "'put'", "5", "{}", "{}, function() end"]
+    {
+        let library = format!("#!lua name=shop\nredis.register_function({wrong})");
+        let load = ["FUNCTION", "LOAD", "REPLACE", &library];
+        assert_eq!(client.call(&load), single.call(&load), "{wrong}");
     }
+    assert!(!other.run("INFO commandstats").text().contains("function|load"));
 
     let Value::Bulk(dump) = client.run("FUNCTION DUMP") else { panic!("no dump") };
     let restore = [&b"FUNCTION"[..], b"RESTORE", &dump, b"FLUSH"];
@@ -165,4 +168,40 @@ fn status_names_a_library_that_differs_between_masters_until_its_advice_is_follo
     eventually("the next leader names the older code", || is_named(&bed));
     assert_eq!(client.run("FUNCTION DELETE shop"), Value::ok());
     eventually("no master has it", || !is_named(&bed));
+}
+
+#[test]
+fn function_stats_shows_a_running_function_as_its_client_has_called_it() {
+    let Some(bed) = start() else { return };
+    let (mut caller, mut client) = (bed.proxies[0].client(), bed.proxies[1].client());
+    bed.servers[0][0].client().run("CONFIG SET busy-reply-threshold 10");
+    let endless = "#!lua name=slow\nredis.register_function('spin', function() while 1 do end end)";
+    assert_eq!(client.call(&["FUNCTION", "LOAD", endless]).error(), None);
+    let (idle, key) = (client.run("FUNCTION STATS"), key_on(1, "a"));
+    let call = ["FCALL", "spin", "1", &key, "last"];
+    caller.send(encode(&call));
+    eventually("it runs", || client.run("FUNCTION STATS") != idle);
+    let stats = client.run("FUNCTION STATS");
+    assert_eq!(client.run("FUNCTION KILL"), Value::ok());
+    assert_eq!(stats.items()[1].items()[1], Value::bulk("spin"));
+    assert_eq!(stats.items()[1].items()[3].items(), call.map(Value::bulk));
+    assert_eq!(stats.items()[3], idle.items()[3]);
+}
+
+#[test]
+fn an_export_and_a_released_server_have_the_clients_own_code() {
+    let Some(bed) = start() else { return };
+    let folder = tempfile::tempdir().expect("a directory");
+    let (store, file) =
+        (format!("file://{}/store", folder.path().display()), folder.path().join("a.rdb"));
+    assert_eq!(bed.proxies[0].client().call(&["FUNCTION", "LOAD", LIBRARY]).error(), None);
+    bed.admin.run(&format!("backup create --wait --to {store}"));
+    bed.admin.run(&format!("backup export --from {store} --rdb {}", file.display()));
+    let mut exported = Redis::start();
+    exported.restart_with(Some(&std::fs::read(file).expect("it is written")));
+    bed.admin.run("group release --gid 2 --confirm");
+    for server in [&exported, &bed.servers[1][0]] {
+        let listed = server.client().run("FUNCTION LIST WITHCODE");
+        assert_eq!(listed.items()[0].items().last(), Some(&Value::bulk(LIBRARY)));
+    }
 }

@@ -18,6 +18,7 @@ pub use verify::{Verified, verify};
 use crate::format::Snapshot;
 use crate::layout::{KeyRole, Sorter};
 use crate::{BackupError, Point, Result, Store, moment};
+use codis_conventions::library::original;
 use codis_conventions::reserved::{LENT_PREFIX, is_reserved};
 use codis_replication::{Event, Key, RdbWriter};
 use effects::Effects;
@@ -119,7 +120,7 @@ impl Output<'_> {
             Event::Function(code) => {
                 let title = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
                 if self.libraries.insert(title.to_vec()) && self.options.takes_libraries {
-                    self.file.function(code)
+                    self.file.function(original(code))
                 } else {
                     Ok(())
                 }

@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use codis_client::Value;
+use codis_conventions::library::original;
 use codis_conventions::reserved::{KEPT_KEYS, RESERVED_KEYS};
 use codis_conventions::text::count;
 use codis_problems::{Notes as _, problem};
@@ -17,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use crate::failover::inquiry;
 use crate::leader::member::Member;
 use crate::membership::take_over;
+use crate::moves::functions::{Library, library};
 use crate::redis::config_file::{DUE, NO_MASTER, REWRITTEN, STARTED_AS_REPLICA, hazard};
 use crate::redis::copies::{Copies, delete};
 use crate::redis::marks::{FORGET_V1, write_marks};
@@ -231,12 +234,28 @@ async fn clean(
         if deleted > 0 {
             report.changes.push(format!("deleted {}", count(deleted, "reserved key")));
         }
+        remove_checks(connection, report).await?;
     }
     if !copies.is_master && !copies.has_file {
         report
             .note(problem!(ReleasedHasNoFile { server: report.addr, master: report.master_addr }));
     }
     if server.rewrites { rewrite(connection, servers, server).await } else { Ok(()) }
+}
+
+/// Gives a master's function libraries their clients' own code back.
+async fn remove_checks(connection: &mut Client, report: &mut ReleasedServer) -> CallResult<()> {
+    // Servers before Redis 7.0 reply with an error, and have no libraries.
+    let list = connection.ask(&[request(&["FUNCTION", "LIST", "WITHCODE"])]).await?;
+    for Library { name, code } in list.into_iter().flat_map(Value::into_list).filter_map(library) {
+        if original(&code) != code {
+            let load = [&b"FUNCTION"[..], b"LOAD", b"REPLACE", original(&code)];
+            connection.calls(&[load.map(<[u8]>::to_vec).into()]).await?;
+            let name = name.escape_ascii();
+            report.changes.push(format!("removed the checks from the function library {name}"));
+        }
+    }
+    Ok(())
 }
 
 async fn rewrite(

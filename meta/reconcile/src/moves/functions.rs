@@ -13,9 +13,9 @@ use codis_client::{Connection, Request, Value, request};
 
 /// A function library of a server.
 #[derive(Debug, PartialEq, Eq)]
-struct Library {
-    name: Vec<u8>,
-    code: Vec<u8>,
+pub(crate) struct Library {
+    pub(crate) name: Vec<u8>,
+    pub(crate) code: Vec<u8>,
 }
 
 /// Loads the libraries that the source has and the target lacks, and with `replaces` also those
@@ -69,7 +69,7 @@ async fn libraries<C: Connection>(link: &mut Link<C>) -> Result<Option<Vec<Libra
 }
 
 /// Parses the description of a library: alternating names and values.
-fn library(about: Value) -> Option<Library> {
+pub(crate) fn library(about: Value) -> Option<Library> {
     let about = about.into_items()?;
     let find = |name: &str| {
         let mut pairs = about.chunks_exact(2);

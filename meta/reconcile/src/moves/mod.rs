@@ -29,7 +29,7 @@ mod files;
 mod filling;
 mod follow;
 mod foreign_counts;
-mod functions;
+pub(crate) mod functions;
 mod handover;
 pub(crate) mod indexes;
 mod keys;

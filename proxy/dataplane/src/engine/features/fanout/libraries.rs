@@ -1,6 +1,6 @@
 //! Shows function libraries as their clients have loaded them; see [`crate::lua::library`].
 
-use super::{FanOuts, Work, check};
+use super::{FanOuts, Part, Work, check};
 use crate::command::{CommandId, ids};
 use crate::engine::core::{Call, Core, Flow};
 use crate::lua::library::TWIN;
@@ -45,6 +45,52 @@ pub(super) fn without_checks(id: CommandId, reply: &[u8]) -> Vec<u8> {
         _ => list(reply),
     };
     own.unwrap_or_else(|| reply.to_vec())
+}
+
+/// The masters' replies to FUNCTION STATS without twins. In `parts`, each is followed by the reply
+/// to FUNCTION LIST, which a busy master refuses.
+pub(super) fn own_stats(parts: &[Part]) -> Vec<Part> {
+    let twins = |list: &Part| {
+        let functions = read::elements(&list.reply)?.filter_map(|it| read::field(it, b"functions"));
+        Some(functions.filter_map(read::elements).flatten().filter(|it| is_twin(it)).count() as i64)
+    };
+    let of_any = parts.chunks_exact(2).find_map(|pair| twins(&pair[1]));
+    let own = |pair: &[Part]| {
+        let own = stats(&pair[0].reply, twins(&pair[1]).or(of_any));
+        Part { group: pair[0].group, reply: own.unwrap_or_else(|| pair[0].reply.clone()) }
+    };
+    parts.chunks_exact(2).map(own).collect()
+}
+
+/// A map of FUNCTION STATS. If the number of `twins` is unknown but one runs, all functions are
+/// taken to have one.
+fn stats(map: &[u8], twins: Option<i64>) -> Option<Vec<u8>> {
+    let all = || {
+        read::field(map, b"running_script").filter(|running| is_twin(running))?;
+        let lua = read::field(read::field(map, b"engines")?, b"LUA")?;
+        Some(read::integer(read::field(lua, b"functions_count")?)? / 2)
+    };
+    let (mut out, twins) = (header(map)?.to_vec(), twins.or_else(all));
+    for (name, value) in fields(map)? {
+        out.extend_from_slice(name);
+        match read::word(name)? {
+            b"name" if is_twin(map) => write::bulk(&mut out, &read::word(value)?[TWIN.len()..]),
+            b"command" if is_twin(map) => {
+                let mut words = Vec::from_iter(read::elements(value)?.filter_map(read::text));
+                words.pop();
+                words[1] = words.get(1)?.get(TWIN.len()..)?;
+                out.extend(encode::request(&words));
+            }
+            b"functions_count" => {
+                write::integer(&mut out, (read::integer(value)? - twins.unwrap_or(0)).max(0));
+            }
+            b"running_script" | b"engines" | b"LUA" => {
+                out.extend_from_slice(stats(value, twins).as_deref().unwrap_or(value));
+            }
+            _ => out.extend_from_slice(value),
+        }
+    }
+    Some(out)
 }
 
 fn dump(reply: &[u8]) -> Option<Vec<u8>> {

@@ -13,7 +13,7 @@
 //! - [`keys`] counts keys, lists them, and picks random ones.
 //! - [`flush`] removes all keys except those of the metadata group, and [`purge`] those of a node.
 //! - [`scripts`] keeps the scripts of all masters the same, and [`libraries`] shows functions.
-//! - [`once`] changes functions for a client that asks every node.
+//! - [`trial`] loads functions, and [`once`] changes them for a client that asks every node.
 //! - [`acks`] waits for replicas: for WAIT ([`wait`]), and for the replies that [`writes`] holds.
 //! - [`one`] sends a command to one named server.
 //! - [`memory`] adds up MEMORY STATS.
@@ -33,6 +33,7 @@ mod outside;
 mod purge;
 mod scan;
 mod scripts;
+mod trial;
 mod wait;
 mod writes;
 
@@ -118,6 +119,8 @@ enum Work {
     ScriptFlush,
     Libraries,
     LibraryLoad,
+    Trial(trial::Trial),
+    FunctionStats,
     /// With the reply, if the flush has run in a transaction.
     FlushAll(Option<Vec<u8>>),
     Saving(flush::Saving),
@@ -230,12 +233,15 @@ impl FanOuts {
             FanOut::ScriptFlush => {
                 self.ask_all(core, session, id, Work::ScriptFlush, &[request.bytes])
             }
-            FanOut::Kill => self.ask_controllers(core, call, Rule::Kill),
-            FanOut::Running => self.ask_controllers(core, call, Rule::Running),
+            FanOut::Kill => {
+                self.ask_controllers(core, call, Work::Merge(Rule::Kill), &[request.bytes])
+            }
+            FanOut::Running => {
+                let list = encode::request(&[b"FUNCTION", b"LIST"]);
+                self.ask_controllers(core, call, Work::FunctionStats, &[request.bytes, &list])
+            }
             FanOut::Alike if matches!(id, ids::FUNCTION_LOAD | ids::FUNCTION_RESTORE) => {
-                let checked = core.with_library_checks(id, request);
-                let request = checked.as_deref().unwrap_or(request.bytes);
-                self.ask_all(core, session, id, Work::LibraryLoad, &[request])
+                self.try_libraries(core, call, Work::LibraryLoad)
             }
             FanOut::Alike => {
                 self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[request.bytes])
@@ -396,7 +402,7 @@ impl FanOuts {
     /// Continues a fan-out after all of its parts have been answered.
     fn on_fan_answered(&mut self, core: &mut Core, index: u32) {
         let fan = &mut self.fans[index as usize];
-        let parts = std::mem::take(&mut fan.parts.collected);
+        let mut parts = std::mem::take(&mut fan.parts.collected);
         let Lane { protocol, database, .. } = fan.lane;
         let reply = match &mut fan.work {
             Work::Merge(rule) => rule.merge(&parts, protocol),
@@ -420,6 +426,11 @@ impl FanOuts {
                 let once = std::mem::take(once);
                 return self.on_once(core, index, once, &parts);
             }
+            Work::Trial(trial) => {
+                let trial = std::mem::take(trial);
+                return self.on_tried(core, index, trial, parts.remove(0));
+            }
+            Work::FunctionStats => Rule::Running.merge(&libraries::own_stats(&parts), protocol),
             Work::Memory => memory::merge(&parts, protocol),
             Work::Acks(wait) => {
                 let wait = *wait;
@@ -495,6 +506,10 @@ impl FanOuts {
                 Work::Once(once) => {
                     let once = std::mem::take(once);
                     self.look_for_receipts(core, fan, once);
+                }
+                Work::Trial(trial) => {
+                    let trial = std::mem::take(trial);
+                    self.continue_trial(core, fan, trial);
                 }
                 _ => debug_assert!(false, "no other work is suspended"),
             }

@@ -101,9 +101,12 @@ impl FanOuts {
         let replacing = replacing.map(|words| encode::request_with_args(&words));
         let replacing = replacing.as_ref().map(|(bytes, args)| Request::new(bytes, args));
         let request = replacing.as_ref().unwrap_or(request);
-        let checked = core.with_library_checks(id, request);
-        let request = checked.as_deref().unwrap_or(request.bytes);
-        self.ask_all(core, session, id, Work::Once(once), &[request])
+        match id {
+            ids::FUNCTION_DELETE => {
+                self.ask_all(core, session, id, Work::Once(once), &[request.bytes])
+            }
+            _ => self.try_libraries(core, Call { session, id, request }, Work::Once(once)),
+        }
     }
 
     /// Handles the replies to a step.

@@ -1,7 +1,6 @@
 //! SCRIPT and FUNCTION on all masters. They keep the scripts of all masters the same, together with
 //! [`crate::engine::core::servers::scripts`].
 
-use super::merge::Rule;
 use super::{FanOuts, Part, Work};
 use crate::engine::core::{Call, Core, Flow};
 use crate::engine::effect::Effect;
@@ -12,9 +11,15 @@ use crate::topology::ScriptKeys;
 use codis_state::scripts::News;
 
 impl FanOuts {
-    /// Sends a request to all masters, on connections on which no scripts run.
-    pub(super) fn ask_controllers(&mut self, core: &mut Core, call: Call<'_>, rule: Rule) -> Flow {
-        let Call { session, id, request } = call;
+    /// Sends requests to all masters, on connections on which no scripts run.
+    pub(super) fn ask_controllers(
+        &mut self,
+        core: &mut Core,
+        call: Call<'_>,
+        work: Work,
+        requests: &[&[u8]],
+    ) -> Flow {
+        let Call { session, id, .. } = call;
         let masters = core.masters();
         if masters.is_empty() {
             return core.refuse_nowhere(session, id);
@@ -31,9 +36,9 @@ impl FanOuts {
         if let Err(flow) = check(core, session, id, &backends) {
             return flow;
         }
-        let fan = self.begin(core, session, id, Work::Merge(rule));
+        let fan = self.begin(core, session, id, work);
         for (group, backend) in lanes {
-            self.put(core, fan, group, backend, request.bytes);
+            requests.iter().for_each(|request| self.put(core, fan, group, backend, request));
         }
         Flow::Next
     }
