@@ -53,6 +53,17 @@ return id"
 # The same, but the proxy cannot see where its keys come from.
 opaque=${queue/"redis.call, ARGV[1]"/"redis.call, ARGV[1]:lower()"}
 
+# many CALLS: a script that uses the 20,000 keys which a set lists, as caches with tags do.
+many() {
+    echo "local all = redis.call('smembers', KEYS[1]) $1"
+}
+redis-cli -u "redis://$proxy" EVAL "for i = 1, 20000 do
+    redis.call('sadd', KEYS[1], 'page:{shop}:' .. i) redis.call('set', 'page:{shop}:' .. i, 1)
+end" 1 "tag:{shop}" >/dev/null
+singly=$(many "for i = 1, #all do redis.call('touch', all[i]) end")
+batched=$(many "for i = 1, #all, 1000 do redis.call('touch', unpack(all, i, i + 999)) end")
+protected=$(many "for i = 1, #all do redis.pcall('expire', all[i], 9000) end")
+
 # use SETTING: sets script_keys, and checks that the proxy applies it.
 use() {
     local probe="for i = 1, 20 do redis.call('exists', 'probe' .. i) end" reply found=off
@@ -74,11 +85,11 @@ cpu_ns() {
 
 # measure TITLE SCRIPT ARGUMENT...: prints the title, and the servers' nanoseconds per call.
 measure() {
-    local digest before
+    local digest before depth=$((calls < 100 ? calls : 100))
     digest=$(redis-cli -u "redis://$proxy" SCRIPT LOAD "$2")
     before=$(cpu_ns)
     # redis-benchmark fails at the first error of a call.
-    redis-benchmark -h "${proxy%:*}" -p "${proxy##*:}" -q -c 1 -P 100 -n "$calls" \
+    redis-benchmark -h "${proxy%:*}" -p "${proxy##*:}" -q -c 1 -P "$depth" -n "$calls" \
         EVALSHA "$digest" "${@:3}" >"$scratch/load" 2>&1 || fail "$1: $(cat "$scratch/load")"
     printf '%s\t%d\n' "$1" "$((($(cpu_ns) - before) / calls))"
 }
@@ -93,6 +104,9 @@ for ((round = 0; round < rounds; round++)); do
             measure "the same, with a computed prefix" "$opaque" 1 bull:mail:id bull:mail: data
             measure "one computed key, with a hash tag" "$computed" 1 "{user:42}" value
             measure "the same, with a computed command" "$indirect" 1 "{user:42}" value incr
+            calls=2 measure "20,000 computed keys of one tag" "$singly" 1 "tag:{shop}"
+            calls=2 measure "the same, in batches" "$batched" 1 "tag:{shop}"
+            calls=2 measure "the same, with pcall" "$protected" 1 "tag:{shop}"
             measure "only its KEYS" "$declared" 2 "{user:42}" "{user:42}:count" value
         } >>"$scratch/$setting"
     done

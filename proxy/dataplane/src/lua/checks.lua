@@ -7,6 +7,7 @@
 --   __codis_state    nil, until a key needs more than that pattern
 -- `__codis_keys` stands for the declared keys, and `__codis_rules` for `Placement::in_lua`.
 -- `__codis_reserved` and `__codis_kept` stand for the lists in `codis_conventions::reserved`.
+-- `__codis_key_steps` stands for the list of `key_steps` in text.rs.
 --
 -- A script creates its functions anew in each call. So there are few, and they share few locals.
 
@@ -37,7 +38,14 @@ local function __codis_refusal(name, kind, other)
     state.database, state.known, __codis_context = name, {}, '^[^%s%S]'
     return
   end
-  if state.note and state.mode == '?' then return end
+  if state.note and (state.mode == '?' or state.mode == '~') then
+    -- A watched call goes on to look for a name that a rule for the noted one would not cover.
+    local space = state.space
+    if not space or (not kind or kind == 'channel') and name:sub(1, #space) == space
+      and not name:find('{', 1, true) then
+      return
+    end
+  end
   local database = kind == 'in' and tostring(other) or state.database
 
   local function here(tag)
@@ -65,6 +73,7 @@ local function __codis_refusal(name, kind, other)
   local tag, start, is_channel = name:match('^[^{]*{([^}]*)}'), name:byte(), kind == 'channel'
   -- A wildcard before the tag also matches keys that have another hash tag first.
   local is_partial = kind == 'list' and name:find('^[^{]*\255')
+  local is_repeated = not kind and tag and tag == state.hashed and not tag:find('%z')
   local rules = state.rules or __codis_rules
   state.rules = rules
   for i = 1, #rules, 4 do
@@ -74,7 +83,7 @@ local function __codis_refusal(name, kind, other)
       and (is_channel or (rules[i + 1] or database) == database) then
       local placed, count = name:gsub(rules[i + 2], rules[i + 3], 1)
       if count == 1 and not is_channel then
-        tag, is_partial = placed, not is_whole
+        tag, is_partial, is_repeated = placed, not is_whole, false
         break
       elseif count == 1 and here(placed) then
         return
@@ -89,6 +98,8 @@ local function __codis_refusal(name, kind, other)
     if state.slots == ('\255'):rep(128) then return end
   elseif here(tag or name) then
     if not kind then state.known[name] = true end
+    -- More keys with this hash tag are likely to follow.
+    if is_repeated then __codis_context = '^[^{]*{' .. tag:gsub('%p', '%%%0') .. '}' end
     if kind ~= 'list' or not is_partial then return end
     -- The pattern may also match keys that their own hash tags put elsewhere.
     what = 'part of '
@@ -107,6 +118,11 @@ local function __codis_refusal(name, kind, other)
   -- The code may catch the error, and the operator must still hear of it.
   if what == 'part of ' then
     state.remark = state.remark or text
+  elseif state.mode == '~' then
+    local space = name:match('^[^:]*:') or name:match('^[^%p]*%p')
+    state.space = not state.note and kind ~= 'list' and not name:find('{', 1, true) and space
+      and (first or name):sub(1, #space - 1) == space:sub(1, -2) and space
+    state.note = 'reported: ' .. text
   else
     local is_refused = state.mode == '!' or state.mode == '+' and kind ~= 'list' and kind ~= 'all'
     state.note = state.note or is_refused and text or 'reported: ' .. text
@@ -165,9 +181,17 @@ local function __codis_glob(glob, star)
   return __codis_refusal(start .. '\255', 'list', glob)
 end
 
--- The error for a whole request. The server says which arguments are keys.
+-- By the name of a command as the code spells it: the distance between its keys; 0 for one key.
+local __codis_step = {}
+
+-- The error for a whole request.
 local function __codis_command(command, name, ...)
+  local step = __codis_step[command]
+  if step and (step == 0 or ... == nil) and type(name) == 'string' then
+    return not __codis_find(name, __codis_context) and __codis_refusal(name)
+  end
   if type(command) ~= 'string' or __codis_context == '' then return end
+  local spelling = command
   command = command:lower()
   if command == 'flushall' or command == 'swapdb' then return __codis_refusal('*', 'all') end
   if command == 'select' then return __codis_refusal(name, 'select') end
@@ -204,7 +228,22 @@ local function __codis_command(command, name, ...)
     return __codis_refusal('\255', 'list', command)
   end
   if command == 'publish' or command == 'spublish' then return __codis_refusal(name, 'channel') end
+  local steps = __codis_key_steps
+  local _, at = __codis_find(steps, ' ' .. command .. '=', 1, true)
+  if at then
+    local type, find = type, __codis_find
+    step = steps:byte(at + 1) - 48
+    __codis_step[spelling], words[0] = step, name
+    for i = 0, step == 0 and 0 or #words, math.max(step, 1) do
+      local key = words[i]
+      local text = not (type(key) == 'string' and find(key, __codis_context))
+        and __codis_refusal(key)
+      if text then return text end
+    end
+    return
+  end
   if #words == 0 and type(name) == 'string' and __codis_find(name, __codis_context) then return end
+  -- The server says which arguments are keys.
   for _, key in ipairs(redis.pcall('command', 'getkeys', command, name, ...)) do
     local text = not __codis_find(key, __codis_context) and __codis_refusal(key)
     if text then return text end
@@ -260,13 +299,21 @@ local function __codis_without_reserved(call, ...)
   return reply
 end
 
+-- A loop would otherwise create a function for each call.
+local __codis_wrappers = {}
+
 local function __codis_function(call, protected)
-  return function(...)
+  local wrapper = __codis_wrappers[call] or function(...)
     local text = __codis_command(...)
-    if not text then return __codis_without_reserved(call, ...) end
+    if not text then
+      if __codis_step[...] then return call(...) end
+      return __codis_without_reserved(call, ...)
+    end
     if protected then return { err = 'ERR ' .. text } end
     error(text, 2)
   end
+  if call then __codis_wrappers[call] = wrapper end
+  return wrapper
 end
 
 --- table

@@ -7,6 +7,7 @@
 use super::origins::Origins;
 use super::plan::{Check, Checks, Plan};
 use super::tokens;
+use crate::command::{Begin, COMMANDS, Command, Find, Flags, KeySpec};
 use codis_conventions::reserved::{KEPT_KEYS, RESERVED_KEYS};
 use codis_state::placement::{Neighbours, Placement};
 use memchr::memmem;
@@ -21,10 +22,31 @@ static PARTS: LazyLock<Vec<(&str, Vec<u8>)>> = LazyLock::new(|| {
     let list = |keys: &[&str]| format!("'{}'", keys.join("','"));
     let line = |code: &str| {
         let code = code.replace("__codis_reserved", &list(&RESERVED_KEYS));
+        let code = code.replace("__codis_key_steps", &format!("'{}'", key_steps()));
         tokens::one_line(code.replace("__codis_kept", &list(&KEPT_KEYS)).as_bytes())
     };
     parts.map(|(name, code)| (name, line(code))).collect()
 });
+
+/// The commands whose first argument is a key, each with the distance to its further keys, or 0 if
+/// it has none: ` get=0 del=1 mset=2`. MOVE also has one in another database.
+fn key_steps() -> String {
+    let entry = |command: &Command| {
+        let [KeySpec { begin: Begin::Index(1), find: Find::Range { last, step, .. }, .. }] =
+            command.specs
+        else {
+            return None;
+        };
+        let step = match last {
+            0 => 0,
+            -1 => *step,
+            _ => return None,
+        };
+        let is_plain = !command.flags.intersects(Flags::MOVABLEKEYS) && command.name != "move";
+        is_plain.then(|| format!(" {}={step}", command.name))
+    };
+    COMMANDS.iter().filter_map(entry).collect()
+}
 
 /// A part of each loader. A user who may only call loaded scripts must not know its digest.
 static SECRET: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
