@@ -135,7 +135,7 @@ class Trial:
         self.admin(f"group add --gid 2 --addr {HOST}:{port}")
         time.sleep(REPORT_SECONDS)
         plan = self.admin("slots rebalance")
-        for remedy in re.findall(r"before the moves: (codis-admin placement add .*)", plan):
+        for remedy in re.findall(r"before the moves: .*?(codis-admin placement add .*)", plan):
             for command in remedy.split(" && "):
                 print(command, flush=True)
                 self.admin(command.removeprefix("codis-admin "))
@@ -153,6 +153,7 @@ def check(processes, codis, server, program):
     trial.admin(f"create {HOST}:{first} --replicas 0 --confirm")
     wait_until(lambda: serves(trial.port), "the proxy serves keys")
     expect_keys(trial.port, before, "after the adoption")
+    connect(trial.port).script_flush()
     run(program, trial.port, "with one group")
 
     # The program may have flushed the database.

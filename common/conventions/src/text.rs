@@ -1,6 +1,7 @@
 //! Numbers and servers' errors in messages.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 /// A number with its noun, in the singular or with an `s`: "1 slot", "2 slots".
 #[must_use]
@@ -17,6 +18,16 @@ pub fn bytes(bytes: u64) -> String {
     match units.iter().find(|(size, _)| bytes >= *size) {
         Some((size, unit)) => format!("{:.1} {unit}", bytes as f64 / *size as f64),
         None => format!("{bytes} B"),
+    }
+}
+
+/// A duration in a readable unit.
+#[must_use]
+pub fn time(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3600),
     }
 }
 

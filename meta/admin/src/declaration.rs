@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use codis_member::users::{hash_passwords, megabytes};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
+use codis_state::compatibility::Compatibility;
 use codis_state::placement::{extended, programs, whole_database};
 use serde::Deserialize;
 use toml::Value;
@@ -97,13 +98,23 @@ struct Rule {
     whole: bool,
 }
 
+/// What decides which rules the name of a program stands for.
+#[derive(Default)]
+pub(crate) struct Product {
+    pub(crate) compatibility: Compatibility,
+    pub(crate) rules: Vec<meta::PlacementRule>,
+}
+
 impl Rule {
-    fn rules(self) -> Result<Vec<meta::PlacementRule>, String> {
+    fn rules(self, product: &Product) -> Result<Vec<meta::PlacementRule>, String> {
         match self {
             Self { program: Some(name), db: None, keys: None, tag: None, whole: false } => {
                 let meant =
                     programs().iter().filter(|it| [&*it.name, ALL_PROGRAMS].contains(&&*name));
-                let rules: Vec<_> = meant.flat_map(|program| program.rules.clone()).collect();
+                let rules: Vec<_> = meant
+                    .flat_map(|it| it.rules_in(product.compatibility, &product.rules))
+                    .cloned()
+                    .collect();
                 let names = || programs().iter().map(|it| &*it.name).collect::<Vec<_>>().join(", ");
                 match rules.is_empty() {
                     true => Err(format!(
@@ -154,7 +165,7 @@ fn texts(
 }
 
 /// Reads a file. The error says what is wrong, and where.
-pub(crate) fn parse(text: &str) -> Result<api::Declaration, String> {
+pub(crate) fn parse(text: &str, product: &Product) -> Result<api::Declaration, String> {
     if text.trim().is_empty() {
         return Err("it is empty; `codis-admin export` prints a complete file".into());
     }
@@ -178,7 +189,8 @@ pub(crate) fn parse(text: &str) -> Result<api::Declaration, String> {
         })
     };
     let placement = file.placement.map(|entries| {
-        let rules = entries.into_iter().map(Rule::rules).collect::<Result<Vec<_>, _>>()?;
+        let rules =
+            entries.into_iter().map(|rule| rule.rules(product)).collect::<Result<Vec<_>, _>>()?;
         Ok::<_, String>(meta::goal::Rules { rules: extended(&[], &rules.concat()) })
     });
     let users = file.users.map(|all| all.into_iter().map(User::declared).collect::<Result<_, _>>());
@@ -210,12 +222,16 @@ pub(crate) fn show(declared: &api::Declaration) -> String {
     }
     lines.push("]\n\nplacement = [".to_owned());
     let mut rules = declared.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
-    let all: Vec<_> = programs().iter().flat_map(|program| program.rules.clone()).collect();
+    let stored = rules;
+    let named =
+        || programs().iter().map(|it| (&*it.name, it.rules_in(Compatibility::default(), stored)));
+    let all: Vec<_> = named().flat_map(|(_, rules)| rules).cloned().collect();
     let all = extended(&[], &all);
     while let Some(first) = rules.first() {
-        let named = programs().iter().map(|program| (program.name.as_str(), &program.rules));
-        let built_in =
-            [(ALL_PROGRAMS, &all)].into_iter().chain(named).find(|it| rules.starts_with(it.1));
+        let built_in = [(ALL_PROGRAMS, &all[..])]
+            .into_iter()
+            .chain(named())
+            .find(|it| rules.starts_with(it.1));
         let mut fields = String::new();
         // Writing to a text cannot fail.
         let _ = match (built_in, first.database) {
@@ -249,6 +265,10 @@ pub(crate) fn show(declared: &api::Declaration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(text: &str) -> Result<api::Declaration, String> {
+        super::parse(text, &Product::default())
+    }
 
     const FILE: &str = r#"product = "shop"
 groups = 1

@@ -145,6 +145,16 @@ rows! {
         "a shard channel whose slot gets another node of the cluster port"
         "its subscriptions last, so a client that subscribes again gets messages twice"
         "those of ioredis, valkey-glide and unnamed clients end, as in Redis Cluster";
+    /// Whether the built-in rule for BullMQ keeps all queues in one slot.
+    joins_queues_of_bullmq: bool = false, since V6 true,
+        "a new rule of `placement add --program bullmq`"
+        "each queue has its own slot, so flows over several queues lose jobs"
+        "all queues have one slot";
+    /// Whether a product with one group does all that prepares for a second one.
+    prepares_first_split: bool = false, since V6 true,
+        "a product with one group"
+        "functions are not watched, and `placement suggest` shows only failed requests"
+        "functions get checks, and `placement suggest` shows what a second group would break";
 }
 
 /// The chart's hooks read the setting themselves, so this row has no value.

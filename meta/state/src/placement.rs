@@ -7,7 +7,7 @@
 //!
 //! In a pattern, `<name>` matches one or more characters, up to the character that follows it in
 //! the pattern. A `*` at the end matches the rest of the key, which may be empty. `\` escapes the
-//! next character. The tag can refer to the names: `bull:<queue>:*` with the tag `bull:<queue>`.
+//! next character. The tag can refer to the names: `jobs:<queue>:*` with the tag `jobs:<queue>`.
 //!
 //! Proxies and the code that moves keys both use this module, so that they always agree.
 
@@ -15,6 +15,7 @@ mod advice;
 mod kinds;
 mod lua;
 mod programs;
+mod shadows;
 
 use codis_conventions::shell;
 use codis_conventions::slots::{self, SLOT_COUNT, hash_tag};
@@ -23,6 +24,7 @@ use codis_proto::meta::v1 as pb;
 pub use advice::{Advice, Suggestion, advise, is_cured, joins, slots_of, suggest};
 pub use kinds::{fails, is_same_kind, merge, merged, pattern_of_kind, stem};
 pub use programs::{Program, programs};
+pub use shadows::{shadow_note, shadowing};
 
 /// How many names a pattern can have.
 const NAMES_MAX: usize = 4;

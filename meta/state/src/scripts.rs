@@ -12,6 +12,20 @@ use std::sync::Arc;
 /// The SHA-1 digest of a script.
 pub type Digest = [u8; 20];
 
+/// Parses a digest of 40 hexadecimal digits.
+#[must_use]
+pub fn digest(text: &[u8]) -> Option<Digest> {
+    if text.len() != 40 {
+        return None;
+    }
+    let digit = |byte: u8| (byte as char).to_digit(16);
+    let mut digest = Digest::default();
+    for (byte, pair) in digest.iter_mut().zip(text.chunks_exact(2)) {
+        *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
+    }
+    Some(digest)
+}
+
 /// How many scripts of SCRIPT LOAD a library keeps, and as many of EVAL...
 pub const SCRIPTS_MAX: usize = 4096;
 

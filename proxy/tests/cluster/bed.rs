@@ -91,6 +91,14 @@ impl Bed {
         Self::start_shards(founders, &beside(Path::new(PROXY), "codis-admin"), "", &[])
     }
 
+    /// Starts one member, and servers that it does not know.
+    pub fn without_groups() -> Self {
+        let admin = beside(Path::new(PROXY), "codis-admin");
+        let Cluster { proxies, group, admin, .. } =
+            patient(MemberOptions::founders(&meta(), 1), &admin, "");
+        Self { proxies, group, admin, servers: [(); 2].map(|()| [Redis::start(), Redis::start()]) }
+    }
+
     /// `shards` has the number of shards of each proxy.
     fn start_shards(
         founders: Vec<MemberOptions>,

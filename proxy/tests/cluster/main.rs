@@ -42,6 +42,7 @@ mod scripts;
 mod sentinels;
 mod server_settings;
 mod shapes;
+mod split;
 mod standby;
 mod tracking;
 mod users;

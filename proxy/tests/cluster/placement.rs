@@ -63,7 +63,7 @@ fn keys_move_to_where_rules_place_them_and_back_while_clients_use_them() {
     assert_all(&bed);
     bed.admin.run("placement add --db 1 --tag one");
     assert_all(&bed);
-    bed.admin.run("placement remove --keys bull:<queue>:*");
+    bed.admin.run("placement remove --keys bull:*");
     assert_all(&bed);
     // The rule for the database still applies: all its keys are on one server.
     let has_some = |server: usize| {

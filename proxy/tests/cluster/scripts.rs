@@ -5,7 +5,7 @@ use codis_proxy::slots::slot;
 use codis_testbed::{Client, Value, encode, eventually, http_get, sized};
 
 const STRAY: &str = "Script attempted to access a non local key in a cluster node";
-const OWN_DATABASE: &str = "placement add --db 1 --whole";
+const OWN_DATABASE: &str = "placement add --db 0 --whole";
 
 /// A key with this prefix, on group 1 or 2.
 pub fn key_on(gid: u16, prefix: &str) -> String {
@@ -84,7 +84,7 @@ fn sort_in_a_script_sees_all_keys_of_its_pattern_or_is_refused() {
         let error = run("shop:").error().unwrap_or_default();
         assert!(error.contains(STRAY) && error.contains("key \"shop:*\""), "{error}");
         assert!(error.ends_with("placement add --keys 'shop:*' --tag 'shop'"), "{error}");
-        for (prefix, is_together) in [("{a[1]}", true), ("bull:mail:", true), ("bull:", false)] {
+        for (prefix, is_together) in [("{a[1]}", true), ("bq:mail:", true), ("bq:", false)] {
             assert_eq!(is_refused(&run(prefix)), !is_together, "{options} {prefix}");
         }
     }
@@ -233,8 +233,8 @@ fn the_checks_find_the_slot_that_the_proxy_does_with_tags_and_rules() {
     bed.admin.run("placement add --keys é<x>é* --tag <x>");
     let mut client = bed.proxies[0].client();
     let tags = ["N", "é\0N", "{N}x", "x{}N", "x{N", "}{N}{b}", "{1N}", "{1}{N}"];
-    let rules = ["bull:N:id", "bull:1:{N}", "bull:1N:id", "a.b-N/1", "aXb-N/1", "éNé"];
-    let firsts = [key_of(0), "{1}a".into(), "bull:1:wait".into()];
+    let rules = ["bq:N:id", "bq:1:{N}", "bq:1N:id", "a.b-N/1", "aXb-N/1", "éNé"];
+    let firsts = [key_of(0), "{1}a".into(), "bq:1:wait".into()];
     let cases = firsts.iter().flat_map(|own| tags.iter().chain(&rules).map(move |key| (own, key)));
     for (own, pattern) in cases {
         for key in (0..12).map(|number| pattern.replace('N', &number.to_string())) {
@@ -361,4 +361,45 @@ fn a_script_whose_own_error_is_noscript_runs_once() {
             assert!(is_right, "{end} {count}: {reply:?}");
         }
     }
+}
+
+#[test]
+fn a_foreign_key_is_found_among_many_with_one_hash_tag() {
+    let bed = Bed::start(1);
+    let (mut client, own) = (bed.proxies[0].client(), key_on(1, "a.%"));
+    let near = Vec::from_iter((0..5).map(|number| format!("page:{{{own}}}:{number}")));
+    let far = format!("{{{}}}{{{own}}}", key_on(2, "b"));
+    for calls in [
+        "for _, key in ipairs(ARGV) do r = redis.call('del', key) end",
+        "for _, key in ipairs(ARGV) do r = redis.pcall('expire', key, 0) end",
+        "for _, key in ipairs(ARGV) do r = redis.pcall('del', ARGV[1], key) end",
+        "for _, key in ipairs(ARGV) do r = redis.pcall('mset', ARGV[1], 1, key, 2) end",
+        "for _, key in ipairs(ARGV) do r = redis.pcall('smove', ARGV[1] .. 's', key .. 's', 1) end",
+        "r = redis.call('del', unpack(ARGV))",
+    ] {
+        let script = format!("local r {calls} return r");
+        let mut request = vec!["EVAL", &script, "1", &own];
+        request.extend(near.iter().map(String::as_str));
+        assert_eq!(client.call(&request).error(), None, "{calls}");
+        request.push(&far);
+        assert!(is_refused(&client.call(&request)), "{calls}");
+    }
+}
+
+#[test]
+fn a_script_for_the_debugger_does_not_run() {
+    let bed = Bed::start(1);
+    let (mut client, eval) =
+        (bed.proxies[0].client(), "EVAL \"return redis.call('incr', KEYS[1])\" 1 k");
+    let replies = client.pipeline(&[
+        "SCRIPT DEBUG YES",
+        eval,
+        "MULTI",
+        eval,
+        "EXEC",
+        "SCRIPT DEBUG NO",
+        eval,
+    ]);
+    assert!(replies[1].error().is_some_and(|error| error.contains("has not run")), "{replies:?}");
+    assert_eq!(replies[6], Value::Integer(1));
 }

@@ -12,7 +12,7 @@ use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_state::compatibility::Compatibility;
-use codis_state::placement::{programs, shown, whole_database};
+use codis_state::placement::{extended, programs, shadowing, shown, whole_database};
 use codis_state::version::V5;
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ pub(crate) struct Keys {
     /// Only keys of this database; without --keys, all of them
     #[arg(long, value_name = "NUMBER")]
     pub(crate) db: Option<u32>,
-    /// A pattern for keys, such as 'bull:<queue>:*': a <name> matches any text, a * at the end
+    /// A pattern for keys, such as 'jobs:<queue>:*': a <name> matches any text, a * at the end
     /// matches the rest
     #[arg(long, value_name = "PATTERN")]
     pub(crate) keys: Option<String>,
@@ -39,8 +39,8 @@ pub(crate) enum PlacementCommand {
     /// Place keys together; existing keys are moved without interrupting clients
     #[command(after_help = "Examples:
   codis-admin placement add --db 1 --whole                                 # all of database 1 in one slot
-  codis-admin placement add --keys 'bull:<queue>:*' --tag 'bull:<queue>'   # each queue in its own slot
-  codis-admin placement add --program bullmq                               # the same, see `placement programs`")]
+  codis-admin placement add --keys 'jobs:<queue>:*' --tag 'jobs:<queue>'   # each queue in its own slot
+  codis-admin placement add --program bullmq                               # see `placement programs`")]
     Add {
         #[command(flatten)]
         keys: Keys,
@@ -57,6 +57,9 @@ pub(crate) enum PlacementCommand {
         /// The rules of a well-known program
         #[arg(long, value_name = "NAME", conflicts_with_all = ["db", "keys"])]
         program: Option<String>,
+        /// Remove the earlier rules that would take keys from the new one, in the same step
+        #[arg(long)]
+        replace: bool,
         #[command(flatten)]
         consent: Consent,
         /// Do not wait until the rules are in effect
@@ -66,7 +69,7 @@ pub(crate) enum PlacementCommand {
     /// Remove a rule; its keys go back to the slots of their names
     #[command(after_help = "Examples:
   codis-admin placement remove --db 1
-  codis-admin placement remove --keys 'bull:<queue>:*'
+  codis-admin placement remove --keys 'jobs:<queue>:*'
   codis-admin placement remove --program bullmq")]
     Remove {
         #[command(flatten)]
@@ -87,7 +90,7 @@ pub(crate) enum PlacementCommand {
     #[command(after_help = "Example:\n  codis-admin placement cancel")]
     Cancel,
     /// Suggest rules for recent requests that were refused because their keys were on several
-    /// servers
+    /// servers. With one group: for the requests that a second one would break
     #[command(after_help = "Examples:
   codis-admin placement suggest             # shows them with the keys that they would move, then asks
   codis-admin placement suggest --confirm
@@ -113,9 +116,18 @@ impl Session {
                 let text = || output::placement(&placement);
                 self.output.answer("codis.meta.v1.Placement", &placement, text)
             }
-            PlacementCommand::Add { keys, tag, whole, untagged, program, consent, detach } => {
-                let (remove, add) = match (program, keys) {
-                    (Some(program), _) => (Vec::new(), rules_of(&program)?),
+            PlacementCommand::Add {
+                keys,
+                tag,
+                whole,
+                untagged,
+                program,
+                replace,
+                consent,
+                detach,
+            } => {
+                let (mut remove, add) = match (program, keys) {
+                    (Some(program), _) => (Vec::new(), self.rules_of(&program).await?),
                     (None, Keys { db: Some(database), keys: None }) if !untagged => {
                         self.edit_of_database(database, tag, whole).await?
                     }
@@ -125,11 +137,17 @@ impl Session {
                         (Vec::new(), vec![rule])
                     }
                 };
+                if replace {
+                    let rules = extended(&self.last_rules().await?, &add);
+                    for earlier in add.iter().flat_map(|rule| shadowing(&rules, rule)) {
+                        remove.extend((!remove.contains(&earlier)).then_some(earlier));
+                    }
+                }
                 self.edit(remove, add, consent, detach).await
             }
             PlacementCommand::Remove { keys, program, all, consent, detach } => {
                 let remove = match program {
-                    Some(program) => rules_of(&program)?,
+                    Some(program) => self.rules_of(&program).await?,
                     None if all => self.last_rules().await?,
                     None if keys.db.is_none() && keys.keys.is_none() => {
                         let text =
@@ -233,8 +251,20 @@ impl Session {
         Ok(self.client.call(request, Api::edit_placement).await?)
     }
 
+    /// The rules of a well-known program.
+    async fn rules_of(&mut self, program: &str) -> Result<Vec<meta::PlacementRule>, Failure> {
+        let known = programs().iter().find(|known| known.name == program);
+        let known = known.ok_or_else(|| {
+            let text = format!(
+                "there are no known rules for {program:?}: see `codis-admin placement programs`"
+            );
+            Failure::Said(text)
+        })?;
+        Ok(known.rules_in(self.compatibility().await?, &self.last_rules().await?).to_vec())
+    }
+
     /// The rules after the pending change, or the current ones if there is none.
-    async fn last_rules(&mut self) -> Result<Vec<meta::PlacementRule>, Failure> {
+    pub(super) async fn last_rules(&mut self) -> Result<Vec<meta::PlacementRule>, Failure> {
         let placement = self.get_placement().await?;
         Ok(placement.change.map_or(placement.rules, |change| change.rules))
     }
@@ -294,7 +324,11 @@ impl Session {
         let is_so = add.iter().all(|rule| rules.contains(rule))
             && !remove.iter().any(|rule| rules.contains(rule));
         changed.epoch = self.list_slots().await?.epoch;
+        let is_shadowed = add.iter().any(|rule| !shadowing(&rules, rule).is_empty());
         match is_so {
+            true if is_shadowed => {
+                self.changed("the rules are in effect only where no earlier rule matches", &changed)
+            }
             true => self.changed("the rules are in effect", &changed),
             false => Err(Failure::Said(
                 "the rules have been changed again by someone else: see `codis-admin placement \
@@ -340,16 +374,4 @@ fn overflows(checked: &api::MovesChecked) -> bool {
         server.before_bytes() < server.limit_bytes() / 10 * 9
             && evicting.clone().any(|it| it.server == server.addr)
     })
-}
-
-/// The rules of a well-known program.
-fn rules_of(program: &str) -> Result<Vec<meta::PlacementRule>, Failure> {
-    let known = programs().iter().find(|known| known.name == program);
-    let known = known.ok_or_else(|| {
-        let text = format!(
-            "there are no known rules for {program:?}: see `codis-admin placement programs`"
-        );
-        Failure::Said(text)
-    })?;
-    Ok(known.rules.clone())
 }

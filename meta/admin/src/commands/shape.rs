@@ -101,13 +101,6 @@ pub(crate) struct Apply {
     order: Order,
 }
 
-fn read(file: &Path) -> Result<api::Declaration, Failure> {
-    let path = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
-    let text = codis_service::text_file::read(path).map_err(|error| error.to_string());
-    let read = text.and_then(|text| declaration::parse(&text));
-    read.map_err(|why| Failure::Said(format!("cannot use {}: {why}", file.display())))
-}
-
 fn request(mode: Mode, declared: api::Declaration) -> api::PlanShapeRequest {
     api::PlanShapeRequest {
         mode: mode.into(),
@@ -149,11 +142,26 @@ impl Session {
         Apply { file, shrink_only, prune, check, order }: Apply,
     ) -> Result<(), Failure> {
         let mode = if shrink_only { Mode::Shrink } else { Mode::Apply };
-        let request = api::PlanShapeRequest { prune, brief: check, ..request(mode, read(&file)?) };
+        let request =
+            api::PlanShapeRequest { prune, brief: check, ..request(mode, self.read(&file).await?) };
         if request.declaration.as_ref().is_some_and(|declared| declared.users.is_some()) {
             self.users().await?;
         }
         if check { self.check_shape(request).await } else { self.reshape(request, order).await }
+    }
+
+    /// Reads a declaration. Its errors show without a connection.
+    async fn read(&mut self, file: &Path) -> Result<api::Declaration, Failure> {
+        let path = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
+        let failure = |why: String| Failure::Said(format!("cannot use {}: {why}", file.display()));
+        let text = codis_service::text_file::read(path).map_err(|why| failure(why.to_string()))?;
+        let declared =
+            declaration::parse(&text, &declaration::Product::default()).map_err(failure)?;
+        if declared.placement.is_none() {
+            return Ok(declared);
+        }
+        let (compatibility, rules) = (self.compatibility().await?, self.last_rules().await?);
+        declaration::parse(&text, &declaration::Product { compatibility, rules }).map_err(failure)
     }
 
     /// Fails unless a plan has nothing to do, and no slot moves.

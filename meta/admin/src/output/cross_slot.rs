@@ -9,10 +9,10 @@ const SHOWN_MAX: usize = 5;
 
 /// Suggested rules for refused requests.
 pub(crate) fn suggestions(found: &api::PlacementSuggestions) -> String {
-    if found.suggestions.is_empty() {
-        return "no request was refused recently that a rule would allow".to_owned();
-    }
     let mut lines = Vec::new();
+    if found.suggestions.is_empty() {
+        lines.push("no request was refused recently that a rule would allow".to_owned());
+    }
     for one in &found.suggestions {
         lines.extend(requests(one));
         lines.push(format!("  {}", one.remedy));
@@ -49,6 +49,9 @@ fn request(kind: &CrossSlot) -> String {
     let keys =
         keys.iter().filter(|key| !key.is_empty()).map(|key| format!("\"{}\"", key.escape_ascii()));
     let mut text = [command.to_uppercase()].into_iter().chain(keys).collect::<Vec<_>>().join(" ");
+    if !kind.script.is_empty() && *strayed == 0 {
+        text.push_str(&format!(" {}", kind.script));
+    }
     if *database != 0 {
         text.push_str(&format!(" in database {database}"));
     }

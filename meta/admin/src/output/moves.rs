@@ -3,6 +3,7 @@
 use super::tables::{bytes, table};
 use api::rebalance_request::By;
 use codis_conventions::text::count;
+pub(super) use codis_conventions::text::time;
 use codis_problems::{Code, Problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
@@ -152,15 +153,6 @@ pub(super) fn left(keys: u64, keys_a_second: u64) -> Option<Duration> {
         return Some(Duration::ZERO);
     }
     Some(Duration::from_secs(keys.div_ceil(std::num::NonZero::new(keys_a_second)?.get())))
-}
-
-/// A duration in a readable unit.
-pub(super) fn time(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3600),
-    }
 }
 
 /// A short duration in milliseconds.

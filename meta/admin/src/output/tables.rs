@@ -321,7 +321,8 @@ fn rules(rules: &[meta::PlacementRule]) -> String {
         };
         table.add_row([&database, keys, tag]);
     }
-    table.to_string()
+    let notes = rules.iter().filter_map(|rule| codis_state::placement::shadow_note(rules, rule));
+    notes.fold(table.to_string(), |text, note| format!("{text}\nnote: {}", note.text))
 }
 
 /// The sentinels, and the masters that they monitor.

@@ -46,6 +46,7 @@ mod link_service;
 mod live;
 mod member_service;
 mod recovery;
+mod requests_seen;
 pub(crate) mod serving;
 pub(crate) mod shape;
 mod standby;

@@ -18,6 +18,7 @@ use super::libraries::Libraries;
 use super::link::Links;
 use super::live::Live;
 use super::refused::stopping;
+use super::requests_seen::RequestsSeen;
 use super::shape::Findings;
 use super::standby::{self, StandbyAccess};
 use super::tries::Tries;
@@ -76,6 +77,7 @@ pub(crate) struct Serving {
     pub(super) upgrade: Arc<Upgrade>,
     pub(super) backups: Arc<Backups>,
     pub(super) libraries: Arc<Libraries>,
+    pub(super) requests_seen: Arc<RequestsSeen>,
     pub(super) standby: Standby,
     pub(super) shape: parking_lot::Mutex<Findings>,
     /// The host names of members, proxies and sentinels.
@@ -203,6 +205,8 @@ impl Services {
         let product = backups::product(&node, &links, access);
         let backups = Backups::start(&node, &product, &mut tasks);
         let libraries = Libraries::start(&node, (&links, &servers), &product, &mut tasks);
+        let requests_seen = RequestsSeen::new(&links);
+        tasks.spawn(Arc::clone(&requests_seen).keep_storing(node.clone()));
         let standby = standby::of(&node, (&peers, &links), product, (standby, &about));
         tasks.spawn(standby.clone().run());
         let (finder, hosts) = (Finder::default(), Arc::<Names>::default());
@@ -219,6 +223,7 @@ impl Services {
             upgrade,
             backups,
             libraries,
+            requests_seen,
             standby,
             shape: parking_lot::Mutex::default(),
             hosts,

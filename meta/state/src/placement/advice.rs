@@ -8,7 +8,8 @@ use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
 
 use super::kinds::{id_start, is_separator};
-use super::{Placement, Program, programs};
+use super::{Placement, Program, extended, programs};
+use crate::placement_rules::RULES_MAX;
 
 /// The longest prefix of a suggested rule, in bytes. It leaves room for a name in the pattern.
 const STEM_BYTES_MAX: usize = crate::placement_rules::TEXT_BYTES_MAX - 8;
@@ -20,7 +21,10 @@ pub enum Advice {
     Program(&'static Program),
     /// A rule for their namespace.
     Rule(pb::PlacementRule),
-    /// No pattern can keep them together, so this whole database goes to one slot.
+    /// Such a rule in place of narrower ones, which separate them.
+    Replacement(pb::PlacementRule),
+    /// No pattern can keep them together, so their whole database goes to one slot. Another
+    /// database would lack the data that their program has already.
     Database(u32),
     /// Rules for single databases separate the two ends of a MOVE. These commands remove them.
     Removal(String),
@@ -40,6 +44,7 @@ impl Advice {
                 let (keys, tag) = (option("--keys", &rule.keys), option("--tag", &rule.tag));
                 Some(format!("{database}{keys} {tag}"))
             }
+            Self::Replacement(rule) => Some(Self::Rule(rule.clone()).arguments()? + " --replace"),
             Self::Database(database) => Some(format!("--db {database} --whole")),
             Self::Removal(_) | Self::OneGroup => None,
         }
@@ -52,7 +57,7 @@ impl Advice {
             Self::Program(program) => &program.rules,
             Self::Rule(rule) => std::slice::from_ref(rule),
             // Not for a whole database, because other programs may use it.
-            Self::Database(_) | Self::Removal(_) | Self::OneGroup => &[],
+            Self::Replacement(_) | Self::Database(_) | Self::Removal(_) | Self::OneGroup => &[],
         }
     }
 }
@@ -137,19 +142,25 @@ fn needs_one_group(request: &CrossSlot) -> bool {
 #[must_use]
 pub fn advise<K: AsRef<[u8]>>(placement: &Placement, database: u32, keys: &[K]) -> Advice {
     // Hash tags and older rules go before a new rule with a pattern.
-    let is_placed = |key: &[u8]| hash_tag(key).is_some() || placement.slot(database, key).is_some();
-    if keys.iter().any(|key| is_placed(key.as_ref())) {
-        return own_database(database);
+    if keys.iter().any(|key| hash_tag(key.as_ref()).is_some()) {
+        return Advice::Database(database);
     }
-    if let Some(program) = programs().iter().find(|one| joins(&one.placement, database, keys)) {
+    let of_namespace = pattern_of(namespace(keys)).map(|stem| rule_for(&stem));
+    if keys.iter().any(|key| placement.slot(database, key.as_ref()).is_some()) {
+        let wider = of_namespace.filter(|rule| keys.len() > 1 && placement.can_give_way_to(rule));
+        return wider.map_or(Advice::Database(database), Advice::Replacement);
+    }
+    // A name with former rules does not mean the same in all products.
+    let mut known = programs().iter().filter(|program| program.former_rules.is_none());
+    if let Some(program) = known.find(|program| joins(&program.placement, database, keys)) {
         return Advice::Program(program);
     }
-    match pattern_of(namespace(keys)) {
-        Some(stem) => {
-            Advice::Rule(only_in(database, rule(&format!("{stem}*"), &stem[..stem.len() - 1])))
-        }
-        None => own_database(database),
-    }
+    of_namespace.map_or(Advice::Database(database), |rule| Advice::Rule(only_in(database, rule)))
+}
+
+/// The rule for all keys with a prefix, which ends with a separator.
+fn rule_for(stem: &str) -> pb::PlacementRule {
+    rule(&format!("{stem}*"), &stem[..stem.len() - 1])
 }
 
 /// A prefix as a pattern and a tag spell it; `None` if no rule can have it.
@@ -158,11 +169,6 @@ fn pattern_of(stem: &[u8]) -> Option<String> {
     let pattern = stem.replace('\\', r"\\").replace('<', r"\<").replace('*', r"\*");
     let fits = (1..=STEM_BYTES_MAX).contains(&pattern.len());
     (fits && !stem.contains(|c: char| c.is_control() || c == '{' || c == '}')).then_some(pattern)
-}
-
-/// The first database is usually shared by several programs, so the advice names the next one.
-fn own_database(database: u32) -> Advice {
-    Advice::Database(database.max(1))
 }
 
 /// Limits a rule to one database, so that keys of other databases stay where they are. Rules for
@@ -187,19 +193,15 @@ pub fn suggest(
     let known = Placement::of(rules)?;
     let mut programs: BTreeMap<&str, Suggestion> = BTreeMap::new();
     let mut stems: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    // By the database of the advice, and that of the requests.
-    let mut databases: BTreeMap<(u32, u32), Vec<usize>> = BTreeMap::new();
+    let mut replacements: BTreeMap<String, Suggestion> = BTreeMap::new();
+    let mut databases: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
     let mut removals: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     let mut keyless = Vec::new();
     for (place, request) in requests.iter().enumerate().filter(|(_, it)| !is_cured(&known, it)) {
         let advice = match moved(request) {
             Some((key, databases)) => Advice::Removal(known.removal(key, databases)),
             None if needs_one_group(request) => Advice::OneGroup,
-            None if request.doubt() != ScriptDoubt::None => own_database(request.database),
-            // RediSearch has indexes only in database 0.
-            None if request.keys.is_empty() && request.command != "exec" => {
-                Advice::Database(request.database)
-            }
+            None if request.doubt() != ScriptDoubt::None => Advice::Database(request.database),
             None => advise(&known, request.database, &request.keys),
         };
         match advice {
@@ -212,9 +214,11 @@ pub fn suggest(
                 let stem = rule.keys.trim_end_matches('*').to_owned();
                 stems.entry(stem).or_default().push(place);
             }
-            Advice::Database(whole) => {
-                databases.entry((whole, request.database)).or_default().push(place);
+            Advice::Replacement(ref rule) => {
+                let known = replacements.entry(rule.keys.clone());
+                known.or_insert(Suggestion { advice, requests: Vec::new() }).requests.push(place);
             }
+            Advice::Database(whole) => databases.entry(whole).or_default().push(place),
             Advice::Removal(commands) => removals.entry(commands).or_default().push(place),
             Advice::OneGroup => keyless.push(place),
         }
@@ -225,7 +229,22 @@ pub fn suggest(
         Suggestion { advice: Advice::Rule(only_in(one.unwrap_or_default(), rule)), requests: of }
     });
     let mut all: Vec<Suggestion> = programs.into_values().chain(by_stem).collect();
-    let others = databases.into_iter().map(|((whole, _), of)| (Advice::Database(whole), of));
+    // These rules must work together, and fit into the state.
+    let mut then = rules.to_vec();
+    for one in &all {
+        then = Some(extended(&then, one.advice.rules()))
+            .filter(|it| it.len() <= RULES_MAX)
+            .unwrap_or(then);
+    }
+    let then = Placement::of(&then)?;
+    for one in &mut all {
+        for place in one.requests.extract_if(.., |place| !is_cured(&then, &requests[*place])) {
+            databases.entry(requests[place].database).or_default().push(place);
+        }
+    }
+    all.retain(|one| !one.requests.is_empty());
+    all.extend(replacements.into_values());
+    let others = databases.into_iter().map(|(whole, of)| (Advice::Database(whole), of));
     let removals = removals.into_iter().map(|(commands, of)| (Advice::Removal(commands), of));
     let others = others.chain(removals).chain([(Advice::OneGroup, keyless)]);
     let others = others.filter(|(_, requests)| !requests.is_empty());
@@ -243,8 +262,7 @@ fn joined(stems: BTreeMap<String, Vec<usize>>) -> Vec<(pb::PlacementRule, Vec<us
             None => shortest.push((stem, requests)),
         }
     }
-    let rule_for = |stem: String| rule(&format!("{stem}*"), &stem[..stem.len() - 1]);
-    shortest.into_iter().map(|(stem, requests)| (rule_for(stem), requests)).collect()
+    shortest.into_iter().map(|(stem, requests)| (rule_for(&stem), requests)).collect()
 }
 
 #[cfg(test)]
@@ -267,7 +285,7 @@ mod tests {
     fn a_known_program_is_named_and_others_get_a_rule_by_their_names() {
         let advice =
             |keys: &[&str]| advise(&Placement::default(), 0, keys).arguments().unwrap_or_default();
-        assert_eq!(advice(&["bull:mail:wait", "bull:mail:active"]), "--program bullmq");
+        assert_eq!(advice(&["bq:mail:wait", "bq:mail:active"]), "--program bee-queue");
         assert_eq!(
             advice(&["rq:queues"]),
             "--program rq",
@@ -275,7 +293,7 @@ mod tests {
         );
         assert_eq!(advice(&["bull:mail:wait", "bull:video:wait"]), "--keys 'bull:*' --tag 'bull'");
         assert_eq!(advice(&["my:a", "my:b"]), "--keys 'my:*' --tag 'my'");
-        assert!(advice(&["a", "b"]).starts_with("--db 1"));
+        assert!(advice(&["a", "b"]).starts_with("--db 0"));
         assert!(
             advise(&Placement::default(), 3, &["a", "b"])
                 .arguments()
@@ -288,15 +306,15 @@ mod tests {
             ("用户", "--keys '用户:*' --tag '用户'"),
             ("-a", "--keys='-a:*' --tag='-a'"),
             ("<a>*", r"--keys '\<a>\*:*' --tag '\<a>\*'"),
-            ("a\n", "--db 1 --whole"),
-            ("a{", "--db 1 --whole"),
-            (&"x".repeat(300), "--db 1 --whole"),
+            ("a\n", "--db 0 --whole"),
+            ("a{", "--db 0 --whole"),
+            (&"x".repeat(300), "--db 0 --whole"),
         ] {
             let keys = [format!("{stem}:a"), format!("{stem}:b")];
             let requests = [request(0, &[&keys[0], &keys[1]])];
             assert_eq!(suggested(&[], &requests), [(expected.to_owned(), vec![0])]);
         }
-        assert_eq!(advice(&["{a}:1", "{b}:1"]), "--db 1 --whole");
+        assert_eq!(advice(&["{a}:1", "{b}:1"]), "--db 0 --whole");
     }
 
     #[test]
@@ -307,8 +325,8 @@ mod tests {
             (["app_jobs_a:1", "app_jobs_b:1"], "--keys 'app_*' --tag 'app'"),
             (["tasks", "tasks:default"], "--keys 'tasks:*' --tag 'tasks'"),
             (["run-5e0c4a6b-9d7f:a", "run-5e0c4a6b-9d7f:b"], "--keys 'run-*' --tag 'run'"),
-            (["5e0c4a6b-9d7f:a", "5e0c4a6b-9d7f:b"], "--db 1 --whole"),
-            (["", "tasks:default"], "--db 1 --whole"),
+            (["5e0c4a6b-9d7f:a", "5e0c4a6b-9d7f:b"], "--db 0 --whole"),
+            (["", "tasks:default"], "--db 0 --whole"),
             (["agenda:jobs:by_next_run_at", "agenda:job:"], "--program agenda"),
             (["b_mail_api_settings", "b_mail_api_job_weights"], "--program bottleneck"),
             (["docket:stream", "docket:runs:a"], "--program pydocket"),
@@ -333,7 +351,7 @@ mod tests {
         let expected = [
             ("--keys 'jobs:*' --tag 'jobs'", vec![0, 1]),
             ("--keys 'my:*' --tag 'my'", vec![2, 3]),
-            ("--db 1 --whole", vec![4, 5]),
+            ("--db 0 --whole", vec![4, 5]),
         ];
         let expected = expected.map(|(text, requests)| (text.to_owned(), requests));
         assert_eq!(suggested(&known, &more), expected);
@@ -356,8 +374,11 @@ mod tests {
     fn no_rule_is_suggested_that_an_older_one_makes_useless() {
         let known = [rule("my:a*", "elsewhere")];
         let requests = [request(0, &["my:a", "my:b"])];
-        let all = suggested(&known, &requests);
-        assert!(all.len() == 1 && all[0].0.starts_with("--db 1"), "{all:?}");
+        assert_eq!(suggested(&known, &requests)[0].0, "--keys 'my:*' --tag 'my' --replace");
+        let wider = [rule("m<x>:a", "<x>")];
+        assert_eq!(suggested(&wider, &requests)[0].0, "--db 0 --whole");
+        let both = [request(0, &["bq:a:1", "bq:a:2"]), request(0, &["bq:a:1", "bq:b:1"])];
+        assert_eq!(suggested(&[], &both)[1], ("--db 0 --whole".to_owned(), vec![1]));
     }
 
     #[test]
@@ -374,11 +395,10 @@ mod tests {
             of("fcall", &[], ScriptDoubt::PlainLibrary),
             of("eval", &[], ScriptDoubt::None),
         ];
-        let expected =
-            [("--db 0 --whole", vec![0]), ("--db 1 --whole", vec![1, 2, 3]), ("", vec![4])];
+        let expected = [("--db 0 --whole", vec![0, 1, 2, 3]), ("", vec![4])];
         let expected = expected.map(|(text, requests)| (text.to_owned(), requests));
         assert_eq!(suggested(&[rule("my:*", "my")], &requests), expected);
-        assert_eq!(suggested(&[super::super::whole_database(0)], &requests), expected[2..]);
+        assert_eq!(suggested(&[super::super::whole_database(0)], &requests), expected[1..]);
     }
 
     #[test]

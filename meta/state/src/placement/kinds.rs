@@ -1,7 +1,8 @@
 //! Sorts requests that need keys of several slots into kinds, so that a few entries describe all
 //! that a program sends.
 
-use codis_proto::link::v1::CrossSlot;
+use codis_conventions::slots::hash_tag;
+use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 
 /// How long a pattern of a key may be, in bytes.
 const PATTERN_BYTES_MAX: usize = 48;
@@ -107,9 +108,12 @@ pub fn is_same_kind(one: &CrossSlot, other: &CrossSlot) -> bool {
     if one.command != other.command || facts(one) != facts(other) || !is_same_outcome {
         return false;
     }
+    // No rule with a pattern helps such keys.
+    let has_tag = |kind: &CrossSlot| kind.keys.iter().any(|key| hash_tag(key).is_some());
     match fails(one) {
         true => one.client == other.client && pattern_of_kind(one) == pattern_of_kind(other),
-        false => stem(&one.keys) == stem(&other.keys),
+        false if one.doubt() != ScriptDoubt::None => one.script == other.script,
+        false => stem(&one.keys) == stem(&other.keys) && has_tag(one) == has_tag(other),
     }
 }
 

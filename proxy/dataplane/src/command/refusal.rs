@@ -44,12 +44,12 @@ pub fn crossslot(
 pub fn advice(placement: &Placement, database: u16, keys: &[&[u8]]) -> String {
     let advice = placement::advise(placement, database.into(), keys);
     let how = match advice {
-        Advice::Database(own) if own != u32::from(database) => "keep them in database 1 and ",
-        _ => "",
+        Advice::Database(_) => "keep their whole database on one server",
+        _ => "place them together",
     };
     let arguments = advice.arguments().unwrap_or_default();
     format!(
-        "give them the same hash tag, as in {{user:42}}:name, or {how}place them together: \
+        "give them the same hash tag, as in {{user:42}}:name, or {how}: \
          codis-admin placement add {arguments}"
     )
 }
@@ -138,10 +138,10 @@ mod tests {
     #[test]
     fn the_refusal_names_a_rule_that_would_put_both_keys_on_one_server() {
         for (one, other, rule) in [
-            ("bull:mail:wait", "bull:mail:active", "--program bullmq"),
+            ("bq:mail:wait", "bq:mail:active", "--program bee-queue"),
             ("my:job:1", "my:queue", "--keys 'my:*' --tag 'my'"),
-            ("a", "b", "--db 1 --whole"),
-            ("my:{a}", "my:{b}", "--db 1 --whole"),
+            ("a", "b", "--db 0 --whole"),
+            ("my:{a}", "my:{b}", "--db 0 --whole"),
         ] {
             let text = crossslot(
                 &Placement::default(),

@@ -3,22 +3,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_problems::{Notes as _, english, phrase, problem};
+use codis_conventions::text::time;
+use codis_problems::{Notes as _, Problem, english, phrase, problem};
 use codis_proto::admin::v1 as api;
-use codis_proto::link::v1::CrossSlot;
+use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
+use codis_state::compatibility::Compatibility;
 use codis_state::placement::{self, Advice, Placement, Suggestion};
+use codis_state::settings::{self, Setting};
 use futures_util::future::{join, join_all};
 use tonic::{Request, Status};
 
 use super::owners::KeyOwners;
 use super::plain::OneChange;
 use super::room::Moves;
-use super::{indexes, misplaced, refusals};
+use super::{indexes, misplaced};
 use crate::server::serving::Serving;
 use crate::server::{refused, survival};
-use codis_raft::node::unix_ms;
 use codis_reconcile::KeySample;
 use codis_reconcile::Machines;
 
@@ -27,22 +29,18 @@ pub(super) async fn suggest(
     serving: &Serving,
     _: Request<api::SuggestPlacementRequest>,
 ) -> Result<api::PlacementSuggestions, Status> {
-    let owners = serving.node.read(|state| KeyOwners::of(state.data())).await?;
-    let mut refused = serving.links.cross_slots();
-    let has_own = owners.rules.iter().any(|rule| rule.whole && rule.database == Some(1));
-    refused.retain(placement::fails);
+    let data = serving.node.read(|state| state.data().clone()).await?;
+    let (owners, mut refused) = (KeyOwners::of(&data), seen(serving, &data));
+    let looks_ahead =
+        owner_count(&owners.groups) == 1 && Compatibility::of(&data).prepares_first_split();
+    refused.retain(|kind| looks_ahead || placement::fails(kind));
     refused.sort_by_key(|kind| std::cmp::Reverse(kind.refused + kind.strayed));
-    let mut suggestions = placement::suggest(&owners.rules, &refused).map_err(Status::internal)?;
-    // A program that has gone to its own database no longer fails in the first one.
-    let is_recent = |place: &usize| refusals::is_recent(&refused[*place], unix_ms());
-    suggestions.retain(|one| {
-        !(has_own && matches!(one.advice, Advice::Database(1)))
-            || one.requests.iter().any(is_recent)
-    });
+    let suggestions = placement::suggest(&owners.rules, &refused).map_err(Status::internal)?;
+    let mut notes = if looks_ahead { watch_notes(serving, &data) } else { Vec::new() };
     if suggestions.is_empty() {
-        return Ok(api::PlacementSuggestions::default());
+        return Ok(api::PlacementSuggestions::default().with_notes(notes));
     }
-    let (mut samples, mut notes) = (Vec::new(), Vec::new());
+    let mut samples = Vec::new();
     let asked = owners.masters.values().map(async |master| serving.servers.sample(master).await);
     for (server, answer) in owners.masters.values().zip(join_all(asked).await) {
         match answer {
@@ -59,6 +57,30 @@ pub(super) async fn suggest(
     Ok(api::PlacementSuggestions { suggestions, ..Default::default() }.with_notes(notes))
 }
 
+/// The kinds of requests that need keys of several slots, as far as that still holds.
+fn seen(serving: &Serving, data: &pb::State) -> Vec<CrossSlot> {
+    let mut kinds = serving.requests_seen.all(data);
+    kinds.retain(|kind| !serving.libraries.cures(data, kind));
+    kinds
+}
+
+/// What the knowledge about a product with one group is based on.
+fn watch_notes(serving: &Serving, data: &pb::State) -> Vec<Problem> {
+    let value = settings::text(data, Setting::ScriptKeys);
+    let unchecked = (value != "refuse").then(|| problem!(ScriptChecksOff { value }));
+    let watched = problem!(RequestsWatched { time: time(serving.requests_seen.watched(data)) });
+    [watched].into_iter().chain(unchecked).collect()
+}
+
+/// How many groups have slots, given the group of each.
+fn owner_count(groups: &[u32]) -> usize {
+    groups.iter().filter(|group| **group != 0).collect::<BTreeSet<_>>().len()
+}
+
+fn is_first_split(before: &[u32], after: &[u32]) -> bool {
+    owner_count(before) == 1 && owner_count(after) > 1
+}
+
 pub(super) fn show(
     Suggestion { advice, requests }: &Suggestion,
     all: &[CrossSlot],
@@ -66,14 +88,22 @@ pub(super) fn show(
     let add = |arguments: &str| format!("codis-admin placement add {arguments}");
     let command = match advice {
         Advice::Removal(commands) => Some(commands.clone()),
-        Advice::Program(_) | Advice::Rule(_) | Advice::Database(_) => {
+        Advice::Program(_) | Advice::Rule(_) | Advice::Replacement(_) | Advice::Database(_) => {
             advice.arguments().as_deref().map(add)
         }
         Advice::OneGroup => None,
     };
+    let is_unseen = |place: &usize| {
+        let (kind, doubts) = (&all[*place], [ScriptDoubt::UnknownText, ScriptDoubt::PlainLibrary]);
+        !placement::fails(kind) && doubts.contains(&kind.doubt())
+    };
     let phrase = match (advice, command) {
-        (Advice::Database(own), Some(command)) if *own != all[requests[0]].database => {
-            phrase!(UseDatabase { command })
+        (_, Some(command)) if requests.iter().all(is_unseen) => phrase!(LoadAgain { command }),
+        // Most programs share this database. A module's command needs all of it anyway.
+        (Advice::Database(database @ 0), Some(command))
+            if !all[requests[0]].command.contains('.') =>
+        {
+            phrase!(KeepDatabase { database, command })
         }
         (_, Some(command)) => phrase!(RunCommand { command }),
         (_, None) => phrase!(UseOneGroup {}),
@@ -145,10 +175,10 @@ pub(super) async fn check_moves(
         let groups = (groups_after_moves(data), groups_after_moves(&after));
         let modules = indexes::module_notes(&indexes::moved(data, &after), &poll);
         let risks: Vec<_> = lessened.into_iter().chain(modules).collect();
-        Ok::<_, Refusal>((KeyOwners::of(data), groups, Moves::between(data, &after), risks))
+        Ok::<_, Refusal>((data.clone(), groups, Moves::between(data, &after), risks))
     });
-    let (owners, (before, after), moves, risks) = read.await?.map_err(refused::by_rule)?;
-    let refused = broken(serving, &owners, &after)?;
+    let (data, (before, after), moves, risks) = read.await?.map_err(refused::by_rule)?;
+    let (owners, (refused, basis)) = (KeyOwners::of(&data), broken(serving, &data, &after)?);
     let givers = givers(&owners, &before, &after);
     let (notes, forecast) =
         join(misplaced::notes(serving, &owners.rules, &givers), moves.forecast(serving)).await;
@@ -157,28 +187,31 @@ pub(super) async fn check_moves(
     for (master, polled) in givers.values().filter_map(|master| polled.get_key_value(master)) {
         checked = checked.with_notes(codis_reconcile::risks::of_move(master, &polled.last));
     }
-    Ok(forecast.added_to(checked.with_notes(risks)))
+    Ok(forecast.added_to(checked.with_notes(risks).with_notes(basis)))
 }
 
-/// The requests that work in the state `before`, but not once the moves of `after` have ended.
+/// The requests that work in the state `before`, but not once the moves of `after` have ended,
+/// and notes on how complete that list is.
 pub(super) fn broken_by(
     serving: &Serving,
     before: &pb::State,
     after: &pb::State,
-) -> Result<Vec<api::PlacementSuggestion>, Status> {
-    broken(serving, &KeyOwners::of(before), &groups_after_moves(after))
+) -> Result<(Vec<api::PlacementSuggestion>, Vec<Problem>), Status> {
+    broken(serving, before, &groups_after_moves(after))
 }
 
 fn broken(
     serving: &Serving,
-    owners: &KeyOwners,
+    data: &pb::State,
     after: &[u32],
-) -> Result<Vec<api::PlacementSuggestion>, Status> {
-    let mut kinds = serving.links.cross_slots();
-    kinds.retain(|kind| !placement::fails(kind));
-    let parted = parted(owners, after, kinds).map_err(Status::internal)?;
+) -> Result<(Vec<api::PlacementSuggestion>, Vec<Problem>), Status> {
+    let (owners, mut kinds) = (KeyOwners::of(data), seen(serving, data));
+    let is_first = is_first_split(&owners.groups, after);
+    kinds.retain(|kind| is_first || !placement::fails(kind));
+    let notes = if is_first { watch_notes(serving, data) } else { Vec::new() };
+    let parted = parted(&owners, after, kinds).map_err(Status::internal)?;
     let suggestions = placement::suggest(&owners.rules, &parted).map_err(Status::internal)?;
-    Ok(suggestions.iter().map(|one| show(one, &parted)).collect())
+    Ok((suggestions.iter().map(|one| show(one, &parted)).collect(), notes))
 }
 
 /// The requests of `kinds` that work now, but would not if each slot was on its group in `after`.
@@ -188,11 +221,9 @@ fn parted(
     kinds: Vec<CrossSlot>,
 ) -> Result<Vec<CrossSlot>, String> {
     let placement = Placement::of(&owners.rules)?;
-    let count =
-        |owners: &[u32]| owners.iter().filter(|group| **group != 0).collect::<BTreeSet<_>>().len();
     // With a second group, other keys of the same kind are separated too, even if these two are
     // not.
-    let begins_to_have_several = count(&owners.groups) == 1 && count(after) > 1;
+    let begins_to_have_several = is_first_split(&owners.groups, after);
     let are_together = |groups: &[u32], kind: &CrossSlot| {
         let slots = placement::slots_of(&placement, kind).into_iter();
         slots.map(|slot| groups[usize::from(slot)]).collect::<BTreeSet<u32>>().len() <= 1

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use codis_problems::Notes as _;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::placement::shadow_note;
 use codis_state::version::V5;
 use pb::command::Change;
 use tonic::{Request, Status};
@@ -52,12 +54,23 @@ pub(super) async fn check(
     serving: &Serving,
     request: Request<api::EditPlacementRequest>,
 ) -> Result<api::MovesChecked, Status> {
-    let change = in_order(serving, &mut request.into_inner()).await?;
+    let mut edit = request.into_inner();
+    let added = edit.add.clone();
+    let change = in_order(serving, &mut edit).await?;
     let read = serving.node.read(move |state| {
-        state.after(&change).map(|after| Moves::of_change(state.data(), &after))
+        state
+            .after(&change)
+            .map(|after| (Moves::of_change(state.data(), &after), last_rules(&after)))
     });
-    let moves = read.await?.map_err(refused::by_rule)?;
-    Ok(moves.forecast(serving).await.added_to(api::MovesChecked::default()))
+    let (moves, rules) = read.await?.map_err(refused::by_rule)?;
+    let notes = added.iter().filter_map(|rule| shadow_note(&rules, rule));
+    Ok(moves.forecast(serving).await.added_to(api::MovesChecked::default().with_notes(notes)))
+}
+
+/// The rules after the pending change, or else those in force.
+fn last_rules(data: &pb::State) -> Vec<pb::PlacementRule> {
+    let placement = data.placement.clone().unwrap_or_default();
+    placement.change.map_or(placement.rules, |change| change.rules)
 }
 
 /// Puts the rules of a request into their order, and returns its change.
@@ -66,10 +79,7 @@ async fn in_order(
     edit: &mut api::EditPlacementRequest,
 ) -> Result<Change, Status> {
     if edit.add.iter().any(is_of_whole_database) {
-        let rules = serving.node.read(|state| {
-            let placement = state.data().placement.clone().unwrap_or_default();
-            placement.change.map_or(placement.rules, |change| change.rules)
-        });
+        let rules = serving.node.read(|state| last_rules(state.data()));
         put_first(&rules.await?, edit);
     }
     Ok(edit.clone().take_apart().1)

@@ -26,7 +26,7 @@ const WARNING_MS: u64 = 300_000;
 /// How many problems with one code `status` has at most.
 const SHOWN_MAX: usize = 5;
 
-pub(super) fn is_recent(kind: &CrossSlot, unix_ms: u64) -> bool {
+fn is_recent(kind: &CrossSlot, unix_ms: u64) -> bool {
     kind.unix_ms + RECENT_MS > unix_ms
 }
 

@@ -178,7 +178,8 @@ async fn plan_once(
         let change = Change::GoalSet(change);
         let tried = serving.node.read_stale(move |state| state.after(&change).map(drop)).await?;
         tried.map_err(refused::by_rule)?;
-        plan.refused = cross_slot::broken_by(serving, &data, &after)?;
+        let (refused, notes) = cross_slot::broken_by(serving, &data, &after)?;
+        plan = api::ShapePlan { refused, ..plan }.with_notes(notes);
         plan.survival = surroundings
             .survival_after(&after, &|address| plan::last_seen(&facts, &looks, address));
         plan.obstacles.extend(refused_setting(serving, &goal).await);

@@ -4,6 +4,7 @@ use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::State;
+use codis_state::compatibility::Compatibility;
 use codis_state::placement::Placement;
 use codis_state::settings::OF_NEW_PRODUCTS;
 use futures_util::future::{join_all, try_join_all};
@@ -131,11 +132,16 @@ pub(super) async fn assign(
 }
 
 /// Servers that come with keys belong to programs that work already. So the settings of new
-/// products return to their defaults.
+/// products return to their defaults. But `script_keys` stays if one group has all slots: it
+/// refuses nothing before a plan has named the scripts.
 async fn spare_working_programs(serving: &Serving, deadline: Instant) -> Result<(), Status> {
     let resets = |state: &State| {
+        let data = state.data();
+        let keeps_checks = Compatibility::of(data).prepares_first_split()
+            && data.slots.iter().all(|slot| slot.group == data.slots[0].group);
         let is_set = |(name, value): &(&str, &str)| {
-            state.data().settings.get(*name).is_some_and(|set| set == value)
+            data.settings.get(*name).is_some_and(|set| set == value)
+                && !(keeps_checks && *name == "script_keys")
         };
         let set = OF_NEW_PRODUCTS.into_iter().filter(is_set);
         pb::SettingsSet { values: set.map(|(name, _)| (name.into(), String::new())).collect() }

@@ -22,6 +22,7 @@ use codis_proto::meta::v1 as pb;
 use codis_raft::node::Node;
 use codis_reconcile::{Operations, Polled};
 use codis_service::backoff::Backoff;
+use codis_state::compatibility::Compatibility;
 use codis_state::pairing;
 use codis_state::settings::{self, Setting};
 use codis_state::version::V6;
@@ -88,7 +89,7 @@ fn masters(data: &pb::State) -> BTreeMap<u32, String> {
     let groups = data.groups.values().filter(|group| owners.contains(&group.id));
     // Before version 6, an operator may go back to a release whose proxies would show the checks.
     let is_due = data.version >= V6
-        && groups.clone().count() > 1
+        && (groups.clone().count() > 1 || Compatibility::of(data).prepares_first_split())
         && settings::text(data, Setting::ScriptKeys) != "off"
         && pairing::access(data) == pb::Access::ReadWrite;
     let ready = groups.filter(|group| is_due && group.promotion.is_none());

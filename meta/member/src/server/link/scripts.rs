@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::link::v1::Scripts;
-use codis_state::scripts::{Library, OWN, Peer};
+use codis_state::scripts::{Library, OWN, Peer, digest};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -47,6 +47,11 @@ impl Hub {
         self.serial.send_if_modified(|known| std::mem::replace(known, serial) != serial);
         self.everywhere.send_if_modified(|known| std::mem::replace(known, everywhere) < everywhere);
         result
+    }
+
+    /// Whether a proxy has sent the script with this digest, in hexadecimal digits.
+    pub(in crate::server) fn has(&self, name: &str) -> bool {
+        digest(name.as_bytes()).is_some_and(|it| self.inner.lock().library.get(&it).is_some())
     }
 
     /// The next scripts that a standby lacks.

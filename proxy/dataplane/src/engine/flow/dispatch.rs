@@ -73,6 +73,9 @@ impl Engine {
                 None => self.forward_keys(call),
             },
             Route::Unsupported => {
+                if id == ids::SCRIPT_DEBUG {
+                    self.core.note_debug_mode(call);
+                }
                 let text = cluster::refusal(&self.core, session, id);
                 let text = text.or_else(|| self.core.refusal(id)).unwrap_or_else(|| {
                     format!("ERR '{}' is not supported by this proxy", command.name)

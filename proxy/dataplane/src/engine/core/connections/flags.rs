@@ -89,6 +89,8 @@ bitflags::bitflags! {
         const RUNNING = 1 << 39;
         /// Its user has a limit on bytes, so its replies may have to wait.
         const PACED = 1 << 40;
+        /// It has asked for the debugger of scripts.
+        const DEBUGS = 1 << 41;
     }
 }
 

@@ -13,6 +13,7 @@ use crate::ids::SessionId;
 use crate::lua::stray::{Reach, Stray};
 use crate::resp::Request;
 use ahash::AHashSet;
+use codis_conventions::slots::hash_tag;
 use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_state::placement::{self, Placement, fails, is_same_kind, pattern_of_kind, stem};
 
@@ -111,7 +112,14 @@ impl Core {
         }
         let slot = |key: &u32| self.routes.slot_in(database, id, request, *key);
         let Some(first) = keys.first() else { return };
-        let Some(other) = keys.iter().find(|key| slot(key) != slot(first)) else { return };
+        // A rule for the least similar pair has the other keys too.
+        let similarity = |key: &&u32| {
+            let [one, other] = [first, key].map(|key| request.arg(*key as usize));
+            (hash_tag(other).is_none(), one.iter().zip(other).take_while(|(a, b)| a == b).count())
+        };
+        let own = slot(first);
+        let others = keys.iter().filter(|key| slot(key) != own);
+        let Some(other) = others.min_by_key(similarity) else { return };
         let keys = [first, other].map(|key| Some(request.arg(*key as usize)));
         self.note_cross_slot(session, (id, database), keys, false);
     }
@@ -149,13 +157,15 @@ impl Core {
         is_refused: bool,
     ) -> String {
         let placement = &self.routes.topology.placement;
+        // Its server has the key as long as there is one group.
+        let (refused, strayed) =
+            (is_refused.into(), (!is_refused && !self.routes.has_one_owner).into());
         // A script in a whole database finds its keys, so this one has come from another database.
         let is_curable = stray.reach != Reach::Everything && !self.is_whole(stray.database);
         if is_curable && stray.name.starts_with(b"ft.") {
             // The name is that of a search, whose index may have to stay in this database.
             let kind = self.kind_of(entry.session(), (ids::EVAL, stray.database), [None, None]);
             let command = stray.name.escape_ascii().to_string();
-            let (refused, strayed) = (is_refused.into(), (!is_refused).into());
             self.add_kind(CrossSlot { command, refused, strayed, ..kind });
             return command::advice_for_modules(stray.database);
         }
@@ -174,11 +184,10 @@ impl Core {
         } else if stray.reach == Reach::Tagged {
             kind.set_doubt(ScriptDoubt::ListsUntagged);
         }
-        self.add_kind(CrossSlot {
-            refused: is_refused.into(),
-            strayed: (!is_refused).into(),
-            ..kind
-        });
+        // Such a list is never refused, so no plan needs to name it.
+        if stray.reach != Reach::Tagged || strayed > 0 {
+            self.add_kind(CrossSlot { refused, strayed, ..kind });
+        }
         advice
     }
 
@@ -202,7 +211,8 @@ impl Core {
         if noted.len() < KINDS_MAX && noted.insert((database, script.to_vec())) {
             let kind = self.kind_of(Some(session), (id, database), [None, None]);
             let (script, doubt) = (script.escape_ascii().to_string(), doubt.into());
-            self.add_kind(CrossSlot { strayed: 1, doubt, script, ..kind });
+            let strayed = (!self.routes.has_one_owner).into();
+            self.add_kind(CrossSlot { strayed, doubt, script, ..kind });
         }
     }
 

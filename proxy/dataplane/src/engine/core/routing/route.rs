@@ -43,6 +43,9 @@ impl Core {
     pub(crate) fn install_topology(&mut self, topology: &Arc<Topology>) -> bool {
         let left = self.install_servers(topology);
         self.routes.topology = Arc::clone(topology);
+        let owner = topology.slots[0].state.group();
+        self.routes.has_one_owner =
+            owner.is_some() && topology.slots.iter().all(|slot| slot.state.group() == owner);
         self.routes.has_rules = !topology.placement.is_empty();
         let asks_more = self.update_backends();
         for backend in left {

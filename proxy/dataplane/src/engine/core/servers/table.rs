@@ -53,6 +53,8 @@ pub(crate) struct Routes {
     /// The shortcuts that are used when there are placement rules.
     placed_shortcuts: Box<[Option<BackendId>; Row::COUNT * SLOT_COUNT]>,
     pub(crate) has_rules: bool,
+    /// One group has all slots in the newest topology.
+    pub(crate) has_one_owner: bool,
     /// The newest topology holds back no slot.
     pub(crate) is_steady: bool,
     /// Slots that get no shortcuts, because the keys of their requests have to be checked.
@@ -72,6 +74,7 @@ impl Routes {
             shortcuts: Box::new([None; Row::COUNT * SLOT_COUNT]),
             placed_shortcuts: Box::new([None; Row::COUNT * SLOT_COUNT]),
             has_rules: false,
+            has_one_owner: false,
             is_steady: true,
             checked: SlotSet::default(),
             reserved: reserved_slots(),

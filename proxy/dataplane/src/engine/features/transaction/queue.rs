@@ -46,6 +46,9 @@ impl Transactions {
         if let Some(text) = core.refusal(id) {
             return Some(core.reject(session, id, &text));
         }
+        if let Some(flow) = core.refuse_debugged(call) {
+            return Some(flow);
+        }
         Some(match command.route {
             Route::Key | Route::Keys | Route::Split(_) | Route::Blocking => {
                 self.queue_by_keys(core, call)

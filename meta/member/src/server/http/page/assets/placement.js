@@ -16,7 +16,7 @@ import { notesOf, said, t, translated } from './words.js';
  * @property {Rule[]} rules
  * @property {string} remedy
  * @property {object} phrase
- * @property {{ command: string }[]} requests
+ * @property {{ command: string, refused: number, strayed: number }[]} requests
  * @property {{ keys: number }[]} relocations
  */
 
@@ -52,11 +52,11 @@ function addRule() {
     title: t('Add a rule'), action: t('Add'),
     text: t('Existing keys move to their new slots while clients use them.'),
     fields: [
-      { name: 'keys', label: t('Pattern'), placeholder: 'bull:<queue>:*',
+      { name: 'keys', label: t('Pattern'), placeholder: 'jobs:<queue>:*',
         hint: t('A <name> matches any text, and a * at the end matches the rest.') },
       { name: 'database', label: t('Database'), type: 'number', min: 0,
         hint: t('Empty for all databases. Without a pattern, the rule has all keys of this one.') },
-      { name: 'tag', label: t('Hash tag'), placeholder: 'bull:<queue>', required: true,
+      { name: 'tag', label: t('Hash tag'), placeholder: 'jobs:<queue>', required: true,
         hint: t('It decides the slot, and can contain names of the pattern.') },
     ],
     run: ({ keys, database, tag }) => editRules({
@@ -93,7 +93,9 @@ function suggestionItem({ rules, remedy, phrase, requests, relocations }, close)
   const commands = new Set(requests.map(({ command }) => command.toUpperCase()));
   const keys = relocations.reduce((sum, one) => sum + one.keys, 0);
   return h('div', {},
-    h('p', {}, t('Refused: {0}', [...commands].join(', '))),
+    h('p', {}, requests.every(({ refused, strayed }) => !refused && !strayed)
+      ? t('Would be refused with a second group: {0}', [...commands].join(', '))
+      : t('Refused: {0}', [...commands].join(', '))),
     table(ruleColumns(), rules.map(ruleCells), said(phrase, remedy)),
     rules.length > 0 && h('p', { class: 'row' }, t('About {0} keys would move.', whole(keys)),
       changer({ class: 'primary', onclick: add }, t('Add'))));

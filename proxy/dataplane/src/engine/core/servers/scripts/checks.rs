@@ -1,6 +1,7 @@
 //! Sends scripts with checks of their keys in place of the clients' scripts; see [`crate::lua`].
 //!
-//! That is done only if `script_keys` asks for it and there are several groups.
+//! That is done only if `script_keys` asks for it and there are several groups, or if the call is
+//! [watched](super::watch).
 
 use super::{ScriptCall, digest, replaced};
 use crate::command::{CommandId, ids};
@@ -202,8 +203,12 @@ impl Core {
     /// Whether a script is refused although servers may have it: nobody has its text any more, so
     /// it cannot be checked. The client then loads it again.
     pub(crate) fn is_unknown_script(&self, name: &[u8]) -> bool {
-        self.script_keys() == ScriptKeys::Refuse
+        self.refuses_unknown_scripts()
             && digest(name).is_some_and(|digest| self.scripts.library.get(&digest).is_none())
+    }
+
+    pub(super) fn refuses_unknown_scripts(&self) -> bool {
+        self.script_keys() == ScriptKeys::Refuse && !self.routes.has_one_owner
     }
 
     /// Whether a group hands keys over, which a call with checks might use.
@@ -232,13 +237,18 @@ impl Core {
     pub(super) fn context(
         &mut self,
         group: u32,
-        call: ScriptCall<'_>,
+        (call, is_watched): (ScriptCall<'_>, bool),
         write: impl FnOnce(&Context<'_>, &Placement) -> Vec<u8>,
     ) -> Vec<u8> {
-        let refuses = self.refuses(call.id);
+        let refuses = if is_watched { Refuses::NothingYet } else { self.refuses(call.id) };
         let topology = &self.routes.topology;
-        let slots = &self.scripts.checks.home(topology, group).slots;
         let (key, neighbours) = neighbours(&topology.placement, call);
+        let own = is_watched.then(|| {
+            let of_key = key.map(|key| self.routes.slot(call.database, key));
+            let slot = of_key.or(topology.placement.of_database(call.database.into()));
+            SlotBits::of(&slot.into_iter().collect())
+        });
+        let slots = own.as_ref().unwrap_or(&self.scripts.checks.home(topology, group).slots);
         let context = Context { slots, refuses, database: call.database, key, neighbours };
         write(&context, &topology.placement)
     }
@@ -251,7 +261,16 @@ impl Core {
         call: ScriptCall<'_>,
         (digest, may_use_loader): (Digest, bool),
     ) -> Option<Substitute> {
-        let known = self.known_script(call, digest)?;
+        let is_watched = self.watches(call, &digest);
+        if !is_watched && self.script_keys() == ScriptKeys::Off {
+            return None;
+        }
+        let Some(known) = self.known_script(call, digest) else {
+            if is_watched {
+                self.note_unchecked(call, hex(&digest).as_bytes(), ScriptDoubt::UnknownText);
+            }
+            return None;
+        };
         if known.analysis.doubt != ScriptDoubt::None {
             self.note_unchecked(call, hex(&digest).as_bytes(), known.analysis.doubt);
         }
@@ -270,7 +289,7 @@ impl Core {
             let add = || checks.add(marked.script(placement), Some(digest));
             Rc::clone(known.checked.get_or_init(add))
         };
-        more.push(self.context(group, call, |context, _| context.for_script()));
+        more.push(self.context(group, (call, is_watched), |context, _| context.for_script()));
         Some(Substitute { checked, more })
     }
 

@@ -66,7 +66,9 @@ impl Functions {
 
 impl Core {
     fn checks_functions(&self) -> bool {
-        self.routes.topology.rules.checks_functions && self.script_keys() != ScriptKeys::Off
+        let is_watched = self.watches_scripts() && self.compatibility().prepares_first_split();
+        self.routes.topology.rules.checks_functions
+            && (is_watched || self.script_keys() != ScriptKeys::Off)
     }
 
     /// Whether a call has to wait: for the list of the group's functions, or because it may use
@@ -133,20 +135,21 @@ impl Core {
 
     /// The call of a function's twin. Reports a function that has none.
     pub(super) fn call_of_twin(&mut self, group: u32, call: ScriptCall<'_>) -> Option<Vec<u8>> {
-        if !self.checks_functions() {
+        let (request, name) = (call.request, call.request.arg(1));
+        let is_watched = self.watches(call, name);
+        if !is_watched && (!self.checks_functions() || self.script_keys() == ScriptKeys::Off) {
             return None;
         }
-        let request = call.request;
-        let name = request.arg(1);
         let known = self.scripts.functions.get(&group);
         let form = known.and_then(|known| known.forms.get(&name.to_ascii_lowercase()));
-        if form == Some(&Form::Plain) {
+        if form == Some(&Form::Plain) || !self.checks_functions() {
             self.note_unchecked(call, name, ScriptDoubt::PlainLibrary);
             return None;
         }
-        let only_reports =
-            form == Some(&Form::WithAddedTwin) && !self.compatibility().added_checks_refuse();
-        let context = self.context(group, call, |context, rules| {
+        let only_reports = !is_watched
+            && form == Some(&Form::WithAddedTwin)
+            && !self.compatibility().added_checks_refuse();
+        let context = self.context(group, (call, is_watched), |context, rules| {
             let refuses = if only_reports { Refuses::Nothing } else { context.refuses };
             Context { refuses, ..*context }.for_function(rules)
         });

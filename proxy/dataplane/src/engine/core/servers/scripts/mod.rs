@@ -10,16 +10,17 @@
 //!
 //! [`checks`] sends a script with checks of its keys in place of the client's, and [`repeats`]
 //! leaves its text out where it can. [`functions`] does the same for functions. [`replies`] hides
-//! all that from the client.
+//! all that from the client. With one group, [`watch`] chooses some calls for checks.
 
 mod checks;
 mod functions;
 mod repeats;
 mod replies;
+mod watch;
 
 use super::apart::APART_BYTES_MIN;
-use crate::command::{CommandId, ids};
-use crate::engine::core::{Call, Core, Flow, InFlight, NoRoute};
+use crate::command::{CommandId, ids, is_option};
+use crate::engine::core::{Call, Core, Flags, Flow, InFlight, NoRoute};
 use crate::engine::effect::Effect;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::{Limits, Parsed, Progress, parse};
@@ -28,7 +29,7 @@ use crate::topology::ScriptKeys;
 use ahash::AHashMap;
 use checks::{Checked, Substitute};
 use codis_service::hex::hex;
-use codis_state::scripts::{BYTES_MAX, Digest, Library, News, OWN, SCRIPTS_MAX, Script};
+use codis_state::scripts::{BYTES_MAX, Digest, Library, News, OWN, SCRIPTS_MAX, Script, digest};
 pub(crate) use repeats::{Company, Retry};
 use sha1::{Digest as _, Sha1};
 use std::rc::Rc;
@@ -40,6 +41,9 @@ const TOLD_PER_SECOND_MAX: u32 = 200;
 
 /// The digest that is sent for an unknown script, so that the server replies NOSCRIPT.
 const OF_NO_SCRIPT: Digest = [0; 20];
+
+const DEBUGGED: &str = "ERR the script has not run, because this proxy has refused SCRIPT DEBUG: \
+                        debug it on a server, or use a new connection to run it";
 
 /// A client's call of a script or a function.
 #[derive(Clone, Copy)]
@@ -76,6 +80,7 @@ pub(crate) struct Scripts {
     /// A second, and how many scripts of EVAL were told to others in it.
     told: (u32, u32),
     checks: checks::Checks,
+    watch: watch::Watch,
     /// By the number of the group.
     functions: AHashMap<u32, functions::Functions>,
     /// Until when more flushes of scripts are expected, in microseconds.
@@ -114,19 +119,6 @@ impl Scripts {
     }
 }
 
-/// Parses a digest of 40 hexadecimal digits.
-fn digest(text: &[u8]) -> Option<Digest> {
-    if text.len() != 40 {
-        return None;
-    }
-    let digit = |byte: u8| (byte as char).to_digit(16);
-    let mut digest = Digest::default();
-    for (byte, pair) in digest.iter_mut().zip(text.chunks_exact(2)) {
-        *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
-    }
-    Some(digest)
-}
-
 /// Passes the request at the start of `bytes` to `take`, if it is complete.
 fn with_request<T>(bytes: &[u8], take: impl FnOnce(&Request<'_>) -> T) -> Option<T> {
     let mut progress = Progress::default();
@@ -163,7 +155,9 @@ impl Core {
     #[cold]
     pub(crate) fn send_script(&mut self, call: Call<'_>, backend: BackendId) -> Flow {
         let Call { session, id, request } = call;
-        if let Some(flow) = self.refuse_script(session, id, backend) {
+        if let Some(flow) =
+            self.refuse_debugged(call).or_else(|| self.refuse_script(session, id, backend))
+        {
             return flow;
         }
         let database = self.sessions[session].database;
@@ -194,6 +188,24 @@ impl Core {
             }
         }
         flow
+    }
+
+    /// Remembers what a refused SCRIPT DEBUG has asked for. `redis-cli --ldb` ignores its error.
+    #[cold]
+    pub(crate) fn note_debug_mode(&mut self, Call { session, request, .. }: Call<'_>) {
+        let (flags, mode) = (&mut self.sessions[session].flags, request.arg(2));
+        if is_option(mode, b"no") {
+            flags.remove(Flags::DEBUGS);
+        } else if is_option(mode, b"yes") || is_option(mode, b"sync") {
+            flags.insert(Flags::DEBUGS);
+        }
+    }
+
+    /// Refuses a script that its client expects to run in the debugger, which undoes its writes.
+    pub(crate) fn refuse_debugged(&mut self, Call { session, id, .. }: Call<'_>) -> Option<Flow> {
+        let is_debugged = self.sessions[session].flags.contains(Flags::DEBUGS)
+            && matches!(id, ids::EVAL | ids::EVAL_RO | ids::EVALSHA | ids::EVALSHA_RO);
+        is_debugged.then(|| self.reject(session, id, DEBUGGED))
     }
 
     /// Whether a call on a server of this group has to wait: because it may use keys that are being
@@ -250,17 +262,15 @@ impl Core {
             |name, script: &[u8], more: &[Vec<u8>]| replaced(request, [name, script], 0, more);
         let is_by_digest = matches!(id, ids::EVALSHA | ids::EVALSHA_RO);
         let is_loaded = self.scripts.library.get(&digest).map(|script| script.loaded);
-        if is_by_digest && is_loaded.is_none() && self.script_keys() == ScriptKeys::Refuse {
+        if is_by_digest && is_loaded.is_none() && self.refuses_unknown_scripts() {
             return Some(with(request.arg(0), hex(&OF_NO_SCRIPT).as_bytes(), &[]).into());
         }
         // Since Redis 7.4, a server evicts a script that EVAL has brought before SCRIPT LOAD.
         let needs_loading = is_by_digest || is_loaded == Some(true);
         // An error in a transaction does not show which call it is of.
         let may_use_loader = !needs_loading && company != Company::Transaction;
-        let substitute = match self.script_keys() {
-            ScriptKeys::Off => None,
-            _ => self.substitute(self.backends[backend].group, call, (digest, may_use_loader)),
-        };
+        let substitute =
+            self.substitute(self.backends[backend].group, call, (digest, may_use_loader));
         // A restricted user may be allowed only EVAL.
         if is_by_digest || needs_loading && self.backends[backend].user == 0 {
             self.load_script(backend, substitute.as_ref().map_or(digest, |it| it.checked.digest));

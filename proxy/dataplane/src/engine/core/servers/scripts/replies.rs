@@ -4,13 +4,15 @@
 use super::{digest, runs_script};
 use crate::command::ids;
 use crate::engine::core::connections::backend::Loaded;
+use crate::engine::core::routing::forward::FIRST_ARGUMENT;
 use crate::engine::core::{Backend, Core, InFlight, Kind};
 use crate::ids::BackendId;
 use crate::lua::context::Refuses;
 use crate::lua::library::TWIN;
 use crate::lua::stray::{self, Reach, Stray};
-use crate::resp::{encode, read, write};
+use crate::resp::{Request, encode, read, write};
 use codis_service::hex::hex;
+use codis_state::placement;
 use memchr::memmem::{find, rfind};
 
 /// What precedes the digest in a script's error: from Redis 7 on, and before.
@@ -68,14 +70,32 @@ impl Core {
         Some(out)
     }
 
+    /// What the checks have found. A script without keys runs where its first argument would be, so
+    /// that counts as its first key if one rule can have both names.
+    fn stray_in(&self, backend: BackendId, entry: &InFlight, line: &[u8]) -> Option<Stray> {
+        let mut stray = Stray::in_line(line)?;
+        let argument = |sent: &Request<'_>| {
+            let is_keyless = sent.len() > FIRST_ARGUMENT && sent.arg(2) == b"0";
+            let first = is_keyless.then(|| sent.arg(FIRST_ARGUMENT))?;
+            let (rules, keys) = (&self.routes.topology.placement, [first, &stray.name]);
+            let advice = placement::advise(rules, stray.database.into(), &keys);
+            (first != stray.name && !advice.rules().is_empty()).then(|| first.to_vec())
+        };
+        if stray.first.is_empty() && entry.counted() != ids::EXEC {
+            stray.first = self.with_sent(backend, entry, argument).flatten().unwrap_or_default();
+        }
+        Some(stray)
+    }
+
     /// [`Core::reply_without_checks`] for the reply to one call.
     fn restored(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) -> Option<Vec<u8>> {
         if let Some((line, result)) = stray::unwrapped(reply) {
             if result.starts_with(b"-") && Stray::in_line(result).is_some() {
                 return self.restored(backend, entry, result);
             }
-            if let Some(stray) = Stray::in_line(line) {
+            if let Some(stray) = self.stray_in(backend, entry, line) {
                 let is_refused = self.refuses(entry.command) != Refuses::Nothing
+                    && !self.routes.has_one_owner
                     && stray.reach != Reach::Tagged
                     && !line.starts_with(stray::REPORTED);
                 self.note_stray(entry, &stray, is_refused);
@@ -102,7 +122,7 @@ impl Core {
             let original = checked.original.or_else(of_loader).unwrap_or_default();
             error[start..start + 40].copy_from_slice(hex(&original).as_bytes());
         }
-        if let Some(stray) = Stray::in_line(&error) {
+        if let Some(stray) = self.stray_in(backend, entry, &error) {
             let advice = self.note_stray(entry, &stray, true);
             BEFORE_LINE.iter().find_map(|before| name_line_of_call(&mut error, before));
             error.truncate(error.strip_suffix(b".").map_or(error.len(), <[u8]>::len));

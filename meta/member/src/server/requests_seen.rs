@@ -1,0 +1,169 @@
+//! Stores examples of the requests that need a placement rule, so that plans and `placement
+//! suggest` know them after all proxies and members have restarted.
+//!
+//! One example stands for all requests with the same advice. So the state changes only when a new
+//! program turns up, and about once an hour.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
+use codis_proto::meta::v1 as pb;
+use codis_raft::node::Node;
+use codis_state::placement::{self, fails, is_same_kind};
+use codis_state::placement_rules::groups_with_slots;
+use codis_state::script_keys::{self, KIND_BYTES_MAX, KINDS_MAX};
+use codis_state::version::V6;
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::time::{Instant, sleep};
+
+use super::link::Links;
+
+/// How often the proxies' reports are compared with the state.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the group may take to store them.
+const STORE_MAX: Duration = Duration::from_secs(5);
+
+/// For how long a kind is kept that no proxy reports any more. It covers monthly jobs.
+const HOURS_MAX: u64 = 35 * 24;
+
+/// How much of a client's name is stored, in bytes.
+const CLIENT_BYTES_MAX: usize = 64;
+
+/// See the module's documentation.
+pub(super) struct RequestsSeen {
+    links: Arc<Links>,
+    /// For how long proxies have watched, including what is not stored yet.
+    watched: Mutex<Duration>,
+}
+
+fn stored_time(data: &pb::State) -> Duration {
+    Duration::from_secs(data.requests_seen.as_ref().map_or(0, |seen| seen.watched_s))
+}
+
+/// One example for each advice and outcome among `kinds`, in a stable order. Earlier ones go first.
+fn examples(data: &pb::State, kinds: Vec<(CrossSlot, u64)>) -> Vec<pb::requests_seen::Kind> {
+    let has_one_owner = groups_with_slots(data).len() == 1;
+    let matters = |(kind, hour): &(CrossSlot, u64)| {
+        // Only the servers show whether a library has got its checks since.
+        kind.doubt() != ScriptDoubt::PlainLibrary
+            && (has_one_owner || fails(kind))
+            && hour + HOURS_MAX > data.hours
+    };
+    let (kinds, hours): (Vec<_>, Vec<_>) = kinds.into_iter().filter(matters).unzip();
+    let rules = data.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
+    let mut all = Vec::new();
+    for mut suggestion in placement::suggest(rules, &kinds).unwrap_or_default() {
+        let mut outcomes = BTreeSet::new();
+        suggestion.requests.sort_unstable();
+        for place in suggestion.requests {
+            let mut kind = kinds[place].clone();
+            if outcomes.insert((kind.database, kind.doubt, fails(&kind), kind.strayed > 0)) {
+                kind.client.truncate(kind.client.floor_char_boundary(CLIENT_BYTES_MAX));
+                let (cross_slot, hour) = (kind.encode_to_vec(), hours[place]);
+                all.push((place, pb::requests_seen::Kind { cross_slot, hour }));
+            }
+        }
+    }
+    all.sort_unstable_by_key(|(place, _)| *place);
+    let all = all.into_iter().map(|(_, kind)| kind);
+    all.filter(|kind| kind.cross_slot.len() <= KIND_BYTES_MAX).take(KINDS_MAX).collect()
+}
+
+impl RequestsSeen {
+    pub(super) fn new(links: &Arc<Links>) -> Arc<Self> {
+        Arc::new(Self { links: Arc::clone(links), watched: Mutex::default() })
+    }
+
+    /// For how long proxies have watched while one group had all slots, at least.
+    pub(super) fn watched(&self, data: &pb::State) -> Duration {
+        stored_time(data).max(*self.watched.lock())
+    }
+
+    /// The kinds that proxies report, and the stored ones that they have forgotten.
+    pub(super) fn all(&self, data: &pb::State) -> Vec<CrossSlot> {
+        let mut all = self.links.cross_slots();
+        for (kind, _) in script_keys::recorded(data) {
+            if !all.iter().any(|known| is_same_kind(known, &kind)) {
+                all.push(kind);
+            }
+        }
+        all.retain(|kind| !self.is_outdated(kind));
+        all
+    }
+
+    /// Whether it is of a script whose text has become known since.
+    fn is_outdated(&self, kind: &CrossSlot) -> bool {
+        kind.doubt() == ScriptDoubt::UnknownText && self.links.scripts.has(&kind.script)
+    }
+
+    /// Runs until it is dropped.
+    pub(super) async fn keep_storing(self: Arc<Self>, node: Node) {
+        let mut standing = node.standing();
+        while standing.wait_for(|standing| standing.leads).await.is_ok() {
+            sleep(INTERVAL).await;
+            let protocols = self.links.protocols();
+            let is_watched = protocols.values().min().is_some_and(|oldest| *oldest >= V6);
+            let (own, reported) = (Arc::clone(&self), self.links.cross_slots());
+            let next = node.read_stale(move |state| own.next(state.data(), reported, is_watched));
+            let Ok(Some(next)) = next.await else { continue };
+            let change = pb::command::Change::RequestsSeen(next);
+            if let Err(error) = node.change(None, 0, change, Instant::now() + STORE_MAX).await {
+                tracing::debug!("the requests that need a rule are not stored yet: {error}");
+            }
+        }
+    }
+
+    /// Counts an interval. Returns the record to store, if that is due.
+    fn next(
+        &self,
+        data: &pb::State,
+        reported: Vec<CrossSlot>,
+        is_watched: bool,
+    ) -> Option<pb::RequestsSeen> {
+        let counts = is_watched && groups_with_slots(data).len() == 1;
+        let watched = self.watched(data) + INTERVAL * u32::from(counts);
+        *self.watched.lock() = watched;
+        let (recent, older): (Vec<_>, Vec<_>) =
+            script_keys::recorded(data).partition(|(_, hour)| *hour == data.hours);
+        let reported = reported.into_iter().map(|kind| (kind, data.hours));
+        let all = recent.into_iter().chain(reported).chain(older);
+        let kinds = examples(data, all.filter(|(kind, _)| !self.is_outdated(kind)).collect());
+        let (stored, watched_s) =
+            (data.requests_seen.clone().unwrap_or_default(), watched.as_secs());
+        // The time is stored when it has doubled: after a minute at first, and at least hourly.
+        let is_due = watched_s >= stored.watched_s + stored.watched_s.clamp(60, 3600);
+        (data.version >= V6 && (is_due || kinds != stored.kinds))
+            .then_some(pb::RequestsSeen { watched_s, kinds })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_example_per_advice_is_kept_until_a_rule_cures_it_or_it_is_old() {
+        let kind = |prefix: &str, hour| {
+            let keys = ["a", "b"].map(|end| format!("{prefix}:{end}").into_bytes()).into();
+            (CrossSlot { keys, refused: 1, ..CrossSlot::default() }, hour)
+        };
+        let rules = vec![pb::PlacementRule {
+            keys: "cured:*".into(),
+            tag: "c".into(),
+            ..Default::default()
+        }];
+        let placement = Some(pb::Placement { rules, ..Default::default() });
+        let mut data = pb::State { hours: HOURS_MAX, placement, ..Default::default() };
+        let seen = [("shop:x", 2), ("cured", 2), ("shop:y", 1), ("old", 0), ("mail", 1)];
+        let kinds = examples(&data, seen.map(|(prefix, hour)| kind(prefix, hour)).into());
+        data.requests_seen = Some(pb::RequestsSeen { watched_s: 0, kinds });
+        assert_eq!(
+            Vec::from_iter(script_keys::recorded(&data)),
+            [kind("shop:x", 2), kind("mail", 1)]
+        );
+    }
+}

@@ -1,0 +1,125 @@
+//! A Redis with data and scripts gets a second group, and placement rules cure what has gone wrong.
+
+use crate::bed::{Bed, json};
+use crate::scripts::{is_refused, key_on, problems};
+use codis_testbed::{Client, Proxy, Value, eventually, sized};
+
+const DEPOSIT: &str = "return redis.call('incr', ARGV[1] .. ':' .. ARGV[2])";
+
+fn deposit(client: &mut Client, kind: &str, number: usize) -> Value {
+    client.call(&["EVAL", DEPOSIT, "0", kind, &number.to_string()])
+}
+
+#[test]
+fn the_first_plan_offers_the_rules_that_scripts_need_also_after_restarts() {
+    let mut bed = Bed::without_groups();
+    let [[first, _], [second, _]] = &bed.servers;
+    assert_eq!(first.client().run("SET old 1"), Value::ok());
+    let loaded = first.client().call(&["SCRIPT", "LOAD", "return 7"]).text();
+    bed.admin.run(&format!("create {} --replicas 0 --confirm", first.address()));
+    let mut proxy = Proxy::start(&bed.proxy_options());
+    eventually("it serves", || proxy.client().run("GET old") == Value::bulk("1"));
+    let programs = |mut client: Client, round: i64| {
+        for number in 0..40 {
+            assert_eq!(deposit(&mut client, "Account", number), Value::Integer(round));
+        }
+        client.run("SELECT 2");
+        let script = "for i = 1, 9 do redis.call('incr', 'a:' .. i) end \
+                      for i = 1, 9 do redis.call('incr', 'b:' .. i) end return redis.call('get', 'b:1')";
+        assert_eq!(client.call(&["EVAL", script, "1", "a:0"]).text(), round.to_string());
+    };
+    programs(proxy.client(), 1);
+    assert_eq!(proxy.client().call(&["EVALSHA", &loaded, "0"]).integer(), 7);
+    eventually("an unknown script is named", || {
+        bed.admin.run("placement suggest").contains(&loaded)
+    });
+    proxy.client().call(&["SCRIPT", "LOAD", "return 7"]);
+    eventually("both programs are stored", || {
+        let stored = Vec::from_iter(codis_state::script_keys::recorded(&bed.state()));
+        stored.len() == 2 && stored.iter().all(|(kind, _)| kind.script.is_empty())
+    });
+    proxy.restart();
+    bed.group.members[0].restart();
+
+    bed.admin.run("group create --gid 2");
+    bed.admin.run(&format!("group add --gid 2 --addr {}", second.address()));
+    let plan = bed.admin.run("slots rebalance");
+    let offered = plan.lines().filter_map(|line| Some(line.split_once(": codis-admin ")?.1));
+    let expected =
+        ["placement add --keys 'Account:*' --tag 'Account'", "placement add --db 2 --whole"];
+    assert!(offered.eq(expected) && plan.contains("have watched for"), "{plan}");
+    expected.iter().for_each(|command| _ = bed.admin.run(&command.replace('\'', "")));
+    bed.admin.run("slots rebalance --confirm --wait");
+    programs(proxy.client(), 2);
+    assert!((0..40).any(|number| is_refused(&deposit(&mut proxy.client(), "Unseen", number))));
+}
+
+#[test]
+fn a_rule_keeps_every_acknowledged_write_of_a_script_that_goes_on_using_the_wrong_server() {
+    let bed = Bed::start(1);
+    bed.admin.run("config set script_keys=report");
+    // The scripts for these two run on different groups.
+    let kinds = [key_on(1, "a"), key_on(2, "b")];
+    let keys = Vec::from_iter((0..sized(60, 600)).map(|number| (&kinds[number % 2], number)));
+    let mut client = bed.proxies[0].client();
+    client.run("SELECT 2");
+    for (kind, number) in &keys {
+        eventually("it is written", || deposit(&mut client, kind, *number) == Value::Integer(1));
+    }
+    let mut counts = vec![1; keys.len()];
+    std::thread::scope(|scope| {
+        let cure = scope.spawn(|| bed.admin.run("placement add --db 2 --whole --confirm"));
+        while !cure.is_finished() {
+            for ((kind, number), count) in keys.iter().zip(&mut counts) {
+                let reply = deposit(&mut client, kind, *number);
+                *count += i64::from(!is_refused(&reply));
+                assert!(is_refused(&reply) || reply == Value::Integer(*count), "{reply:?}");
+            }
+        }
+    });
+    for ((kind, number), count) in keys.iter().zip(counts) {
+        assert_eq!(client.run(&format!("GET {kind}:{number}")), Value::bulk(count.to_string()));
+    }
+    client.run("SELECT 0");
+    assert!(keys.iter().all(|(kind, number)| !is_refused(&deposit(&mut client, kind, *number))));
+}
+
+#[test]
+fn a_rule_waits_while_a_misplaced_key_exists_on_its_owner_too() {
+    let bed = Bed::start(1);
+    bed.admin.run("config set script_keys=report");
+    let (key, mut client) = (key_on(2, "shop"), bed.proxies[0].client());
+    let mut other = bed.servers[0][0].client();
+    for server in [&mut client, &mut other] {
+        assert_eq!(server.call(&["INCR", &key]).integer(), 1);
+    }
+    bed.admin.run("placement add --keys shop:* --tag shop --detach");
+    eventually("it is named", || bed.admin.run("placement list").contains(&format!("\"{key}\"")));
+    assert_eq!(
+        (other.call(&["INCR", &key]).integer(), client.call(&["DEL", &key]).integer()),
+        (2, 1)
+    );
+    eventually("it goes on", || json(&bed.admin, "placement list")["change"].is_null());
+    assert_eq!(client.call(&["GET", &key]), Value::bulk("2"));
+}
+
+#[test]
+fn a_stored_rule_per_queue_stays_until_the_advice_replaces_it() {
+    let bed = Bed::start(1);
+    let mut client = bed.proxies[0].client();
+    let queues = [1, 2].map(|gid| key_on(gid, "bull") + ":wait");
+    let flow = ["EVAL", "return redis.call('incr', ARGV[1])", "1", &queues[0], &queues[1]];
+    assert_eq!(client.call(&flow).integer(), 1);
+    bed.admin.run("placement add --keys bull:<queue>:* --tag bull:<queue> --replace");
+    bed.admin.run("placement add --program bullmq");
+    assert!(is_refused(&client.call(&flow)));
+    let said = bed.admin.run("placement add --keys bull:* --tag bull");
+    assert!(said.contains("only where no earlier rule matches"), "{said}");
+    assert!(
+        bed.admin.run("placement list").contains("earlier rules match: keys \"bull:<queue>:*\"")
+    );
+    let cure = "placement add --keys 'bull:*' --tag 'bull' --replace";
+    eventually("status has the cure", || problems(&bed, "RequestsRefused").ends_with(cure));
+    bed.admin.run(&cure.replace('\'', ""));
+    assert_eq!(client.call(&flow).integer(), 2);
+}
