@@ -2,6 +2,7 @@
 
 use codis_conventions::slots::SLOT_COUNT;
 use codis_proto::meta::v1 as pb;
+use codis_state::actions::has_copies_at;
 use codis_state::placement::Placement;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -101,6 +102,7 @@ impl Layout {
         let mut slots: Vec<SlotRun> = Vec::new();
         for slot in &state.slots {
             let target = slot.action.iter().map(|action| &action.target);
+            let target = target.filter(|target| has_copies_at(slot, **target));
             let copies_at = target.chain(&slot.leftovers_at).copied();
             let run = SlotRun { count: 1, group: slot.group, copies_at: copies_at.collect() };
             match slots.last_mut() {
@@ -111,6 +113,8 @@ impl Layout {
             }
         }
         let placement = state.placement.clone().unwrap_or_default();
+        let phase = placement.change.and_then(|change| change.phase);
+        let is_copying = !matches!(phase, None | Some(pb::placement_change::Phase::Pending(_)));
         let rule = |pb::PlacementRule { database, keys, tag, whole }| {
             let tag = if whole { Tag::OfWhole(tag) } else { Tag::OfUntagged(tag) };
             Rule { database, keys, tag }
@@ -118,7 +122,7 @@ impl Layout {
         let servers = |it: &pb::Group| it.servers.iter().map(|one| one.address.clone()).collect();
         Self {
             slots,
-            has_other_rules: placement.change.is_some() || !placement.leftovers_at.is_empty(),
+            has_other_rules: is_copying || !placement.leftovers_at.is_empty(),
             rules: placement.rules.into_iter().map(rule).collect(),
             groups: state.groups.values().map(|group| (group.id, servers(group))).collect(),
             settings: state.settings.clone(),

@@ -931,6 +931,11 @@ table! { (Severity, Effect, Remedy);
     ReleasedKeepsSetting { server, setting, value } Note None None
         "{setting} stays \"{value}\": it is from its file, or from an older release of Codis"
         "{setting} 保持为 \"{value}\"：它来自配置文件或旧版本的 Codis";
+    ReleasedKeepsChecks { server, library, reason } Note None None
+        "{server} refuses to load the function library {library} without the checks of Codis: {reason}. Its functions \
+         work. Repeat `codis-admin group release --addr` later, or load the library again"
+        "{server} 拒绝加载不含 Codis 检查的函数库 {library}：{reason}。其函数仍可使用。\
+         请稍后重复 `codis-admin group release --addr`，或重新加载该函数库";
     ReleasedHasNoFile { server, master } Note None None
         "it has no configuration file: start it with --replicaof to make it follow {master} after a restart"
         "它没有配置文件：请以 --replicaof 启动，使其重启后跟随 {master}";
@@ -1065,8 +1070,8 @@ table! { (Severity, Effect, Remedy);
         "代理已观察哪些键被一起使用，时长 {time}。此计划不了解在此期间未通过代理运行的程序";
     RuleShadowed { rule, earlier } Note None ListPlacement
         "the rule for {rule} does not apply where earlier rules match: {earlier}. `placement add --replace` removes \
-         these in the same step"
-        "{rule} 的规则不适用于更早的规则所匹配的键：{earlier}。`placement add --replace` 会在同一步中移除这些规则";
+         those that are narrower"
+        "{rule} 的规则不适用于更早的规则所匹配的键：{earlier}。`placement add --replace` 会移除其中范围更窄的规则";
     KeysUnreachable { group, key } Note DataLoss None
         "group {group} has keys in slots that belong to other groups, so clients will not find them; one is \
          \"{key}\". `codis-admin import` moves keys to where they belong"
@@ -1078,10 +1083,10 @@ table! { (Severity, Effect, Remedy);
         "{server} 有不在其组槽位中的键，例如 {keys}：脚本未声明就写入了它们，或其槽位已分配给其他组。它们会留在原处";
     KeysNeedRule { server, keys, commands } Note None ListPlacement
         "{server} has keys that are not in the slots of its group, for example {keys}: scripts have written them \
-         without declaring them, or their slots were assigned to another group. They stay where they are. If scripts \
-         use them, keep them together with a placement rule: {commands}"
-        "{server} 有不在其组槽位中的键，例如 {keys}：脚本未声明就写入了它们，或其槽位已分配给其他组。它们会留在原处。\
-         如果脚本要使用它们，请用放置规则将其放在一起：{commands}";
+         without declaring them, or their slots were assigned to another group. They do not move with the slots. If \
+         scripts use them, add a placement rule before the moves: {commands}"
+        "{server} 有不在其组槽位中的键，例如 {keys}：脚本未声明就写入了它们，或其槽位已分配给其他组。它们不随槽位迁移。\
+         如果脚本要使用它们，请在迁移之前添加放置规则：{commands}";
     MoveMissesScriptWrites { server } Note DataLoss None
         "{server} is older than Redis 5: during the move, a script's write to a key that is in neither KEYS nor ARGV \
          may be lost. Pause such clients"

@@ -247,11 +247,10 @@ table! { ();
     KeepDatabase { database, command }
         "keep all of database {database} on one server, also the keys of other programs: {command}"
         "请将整个数据库 {database}（包括其他程序的键）保留在一台服务器上：{command}";
-    LoadAgain { command }
-        "load this code again through a proxy, call it, and repeat the plan (client libraries send scripts again \
-         after SCRIPT FLUSH). Or keep its whole database on one server: {command}"
-        "请通过代理重新加载并调用这段代码，然后重新生成计划（客户端库会在 SCRIPT FLUSH 之后重新发送脚本）。\
-         或将其整个数据库保留在一台服务器上：{command}";
+    LoadAgain {}
+        "no proxy has the text of these scripts. Load them through a proxy, call them, and repeat the plan. Client \
+         libraries load them again after SCRIPT FLUSH"
+        "代理没有这些脚本的文本。请通过代理加载并调用它们，然后重新生成计划。客户端库会在 SCRIPT FLUSH 之后重新加载";
     UseOneGroup {}
         "these requests need all data on one server, and no rule helps: stop sending them, or keep one group"
         "这些请求需要所有数据位于同一台服务器，任何规则都无济于事：请停止发送，或只保留一个组";

@@ -311,9 +311,11 @@ table! { ();
          请为所有成员调高该限制（systemd 单元中的 LimitNOFILE）";
     KeysInTheWay { server, count, keys }
         "{server} has {count} keys in the place of keys to be copied, and they were not left by a move: {keys}. They \
-         may be the only copy: save them, or cancel the move. It continues by itself if they are gone"
+         may be the only copy: save them, or cancel the move. It continues by itself if they are gone, or once \
+         `status` has named a script that uses the wrong server"
         "{server} 有 {count} 个键占用了待复制键的位置，且不是迁移遗留的：{keys}。\
-         它们可能没有其他副本：请保存它们，或取消迁移。这些键不在之后，迁移会自行继续";
+         它们可能没有其他副本：请保存它们，或取消迁移。这些键不在之后，\
+         或 `status` 指出有脚本使用了错误的服务器之后，迁移会自行继续";
     KeysExistTwice { server, owner, count, keys }
         "{count} keys on {server} also exist on their owner {owner}: {keys}. The leader's log has \
          all names. Delete the wrong value of each on its server, and the move continues. \

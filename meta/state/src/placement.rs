@@ -24,7 +24,7 @@ use codis_proto::meta::v1 as pb;
 pub use advice::{Advice, Suggestion, advise, is_cured, joins, slots_of, suggest};
 pub use kinds::{fails, is_same_kind, merge, merged, pattern_of_kind, stem};
 pub use programs::{Program, programs};
-pub use shadows::{shadow_note, shadowing};
+pub use shadows::{replaced_by, shadow_note, shadowing};
 
 /// How many names a pattern can have.
 const NAMES_MAX: usize = 4;

@@ -150,6 +150,7 @@ pub(super) fn edit(data: &mut pb::State, change: &pb::PlacementEdit) -> Result<(
          placement list), or cancel it"
             .into()
     })?;
+    let refuses_script_keys = waiting.as_ref().is_some_and(|it| it.refuses_script_keys);
     let mut rules = waiting.map_or_else(|| placement.rules.clone(), |waiting| waiting.rules);
     for rule in &change.remove {
         // Programs of release 0.4 drop `whole` from a rule that they have read.
@@ -177,7 +178,8 @@ pub(super) fn edit(data: &mut pb::State, change: &pb::PlacementEdit) -> Result<(
     } else if rules != placement.rules {
         super::recovery::refuse_doubt(data)?;
         let phase = Some(Phase::Pending(Pending {}));
-        placement.change = Some(pb::PlacementChange { rules, phase, ..Default::default() });
+        placement.change =
+            Some(pb::PlacementChange { rules, phase, refuses_script_keys, failure: String::new() });
     }
     data.placement = Some(placement);
     Ok(())

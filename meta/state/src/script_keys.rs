@@ -1,13 +1,12 @@
 //! What the state knows about requests that need keys of several slots, and what proxies do with
 //! scripts that use keys of other servers.
 
-use std::collections::BTreeSet;
-
-use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
+use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use prost::Message as _;
 
+use crate::placement_rules::groups_with_slots;
 use crate::refusal::Refusal;
 use crate::settings::{self, Setting};
 use crate::version::{self, V6};
@@ -18,21 +17,18 @@ pub const KINDS_MAX: usize = 96;
 /// The largest size of one, in bytes.
 pub const KIND_BYTES_MAX: usize = 1024;
 
-/// The slots whose misplaced keys a move has begun to bring to their owners.
-#[must_use]
-pub fn forced_slots(data: &pb::State) -> BTreeSet<u32> {
+/// Whether a move has begun to bring misplaced keys to their owners, and has not ended.
+pub(crate) fn is_collecting(data: &pb::State) -> bool {
     let change = data.placement.as_ref().and_then(|placement| placement.change.as_ref());
-    let is_forced = |slot: &pb::Slot| {
-        change.is_some_and(|change| change.refuses_script_keys)
-            || slot.action.as_ref().is_some_and(|action| action.refuses_script_keys)
-    };
-    (0..).zip(&data.slots).filter(|(_, slot)| is_forced(slot)).map(|(number, _)| number).collect()
+    let mut moves = data.slots.iter().filter_map(|slot| slot.action.as_ref());
+    change.is_some_and(|change| change.refuses_script_keys)
+        || moves.any(|action| action.refuses_script_keys)
 }
 
 /// What proxies do now. That is the setting, unless a move has found misplaced keys.
 pub(crate) fn in_force(data: &pb::State) -> pb::ScriptKeys {
     match settings::text(data, Setting::ScriptKeys) {
-        setting if setting == "refuse" || !forced_slots(data).is_empty() => pb::ScriptKeys::Refuse,
+        setting if setting == "refuse" || is_collecting(data) => pb::ScriptKeys::Refuse,
         "report" => pb::ScriptKeys::Report,
         _ => pb::ScriptKeys::Off,
     }
@@ -74,9 +70,10 @@ pub fn recorded(data: &pb::State) -> impl Iterator<Item = (CrossSlot, u64)> {
     kinds.filter_map(|kind| Some((CrossSlot::decode(&kind.cross_slot[..]).ok()?, kind.hour)))
 }
 
-/// Whether scripts may have written keys on other servers than their owners.
+/// Whether scripts have used keys on other servers than their owners, or could do so unseen.
 #[must_use]
 pub fn may_have_misplaced(data: &pb::State) -> bool {
-    settings::text(data, Setting::ScriptKeys) != "refuse"
-        || recorded(data).any(|(it, _)| it.strayed > 0 && it.doubt() != ScriptDoubt::ListsUntagged)
+    let is_unseen = in_force(data) == pb::ScriptKeys::Off && groups_with_slots(data).len() > 1;
+    data.version >= V6 && is_unseen
+        || data.requests_seen.as_ref().is_some_and(|seen| seen.may_have_misplaced)
 }

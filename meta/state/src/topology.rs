@@ -57,6 +57,7 @@ fn rules(data: &pb::State) -> pb::ProxyRules {
     let leaves_it = settings::number(data, Setting::FailoverAfter) == 0;
     pb::ProxyRules {
         script_keys: crate::script_keys::in_force(data).into(),
+        collects_misplaced: crate::script_keys::is_collecting(data),
         manual_failover: leaves_it && data.sentinels.is_empty(),
         maint_notifications: settings::flag(data, Setting::MaintNotifications),
         checks_functions: data.version >= version::V5,

@@ -141,6 +141,9 @@ pub struct RequestsSeen {
     pub watched_s: u64,
     #[prost(message, repeated, tag = "2")]
     pub kinds: ::prost::alloc::vec::Vec<requests_seen::Kind>,
+    /// At some time, scripts could write keys on other servers than their owners.
+    #[prost(bool, tag = "3")]
+    pub may_have_misplaced: bool,
 }
 /// Nested message and enum types in `RequestsSeen`.
 pub mod requests_seen {
@@ -1413,6 +1416,9 @@ pub struct ProxyRules {
     /// on.
     #[prost(uint32, tag = "6")]
     pub compatibility: u32,
+    /// A move collects misplaced keys, so no script may write any, whatever the compatibility.
+    #[prost(bool, tag = "7")]
+    pub collects_misplaced: bool,
 }
 /// One master and its replicas.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -41,6 +41,8 @@ pub struct Rules {
     pub maint_notifications: bool,
     /// `script_keys` applies to functions too.
     pub checks_functions: bool,
+    /// A move collects misplaced keys, so no script may write any.
+    pub collects_misplaced: bool,
     /// Whether clients may write.
     pub access: Access,
     /// The release whose defaults and meanings apply.

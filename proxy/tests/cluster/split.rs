@@ -55,7 +55,16 @@ fn the_first_plan_offers_the_rules_that_scripts_need_also_after_restarts() {
 }
 
 #[test]
-fn a_rule_keeps_every_acknowledged_write_of_a_script_that_goes_on_using_the_wrong_server() {
+fn a_rule_keeps_the_keys_that_scripts_write_on_the_wrong_server() {
+    no_acknowledged_write_is_lost_by("placement add --db 2 --whole --confirm");
+}
+
+#[test]
+fn a_drain_keeps_the_keys_that_scripts_write_on_the_wrong_server() {
+    no_acknowledged_write_is_lost_by("group drain --gid 2 --confirm --wait");
+}
+
+fn no_acknowledged_write_is_lost_by(command: &str) {
     let bed = Bed::start(1);
     bed.admin.run("config set script_keys=report");
     // The scripts for these two run on different groups.
@@ -66,9 +75,10 @@ fn a_rule_keeps_every_acknowledged_write_of_a_script_that_goes_on_using_the_wron
     for (kind, number) in &keys {
         eventually("it is written", || deposit(&mut client, kind, *number) == Value::Integer(1));
     }
+    eventually("the leader knows", || codis_state::script_keys::may_have_misplaced(&bed.state()));
     let mut counts = vec![1; keys.len()];
     std::thread::scope(|scope| {
-        let cure = scope.spawn(|| bed.admin.run("placement add --db 2 --whole --confirm"));
+        let cure = scope.spawn(|| bed.admin.run(command));
         while !cure.is_finished() {
             for ((kind, number), count) in keys.iter().zip(&mut counts) {
                 let reply = deposit(&mut client, kind, *number);
@@ -87,7 +97,7 @@ fn a_rule_keeps_every_acknowledged_write_of_a_script_that_goes_on_using_the_wron
 #[test]
 fn a_rule_waits_while_a_misplaced_key_exists_on_its_owner_too() {
     let bed = Bed::start(1);
-    bed.admin.run("config set script_keys=report");
+    bed.admin.run("config set script_keys=off");
     let (key, mut client) = (key_on(2, "shop"), bed.proxies[0].client());
     let mut other = bed.servers[0][0].client();
     for server in [&mut client, &mut other] {
@@ -111,6 +121,8 @@ fn a_stored_rule_per_queue_stays_until_the_advice_replaces_it() {
     let flow = ["EVAL", "return redis.call('incr', ARGV[1])", "1", &queues[0], &queues[1]];
     assert_eq!(client.call(&flow).integer(), 1);
     bed.admin.run("placement add --keys bull:<queue>:* --tag bull:<queue> --replace");
+    // That has not removed the wider rule.
+    bed.admin.run("placement remove --keys bull:*");
     bed.admin.run("placement add --program bullmq");
     assert!(is_refused(&client.call(&flow)));
     let said = bed.admin.run("placement add --keys bull:* --tag bull");

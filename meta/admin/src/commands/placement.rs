@@ -12,7 +12,9 @@ use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_state::compatibility::Compatibility;
-use codis_state::placement::{extended, programs, shadowing, shown, whole_database};
+use codis_state::placement::{
+    Program, extended, programs, replaced_by, shadowing, shown, whole_database,
+};
 use codis_state::version::V5;
 use std::time::{Duration, Instant};
 
@@ -57,7 +59,7 @@ pub(crate) enum PlacementCommand {
         /// The rules of a well-known program
         #[arg(long, value_name = "NAME", conflicts_with_all = ["db", "keys"])]
         program: Option<String>,
-        /// Remove the earlier rules that would take keys from the new one, in the same step
+        /// Remove the narrower rules that would take keys from the new one, in the same step
         #[arg(long)]
         replace: bool,
         #[command(flatten)]
@@ -127,6 +129,7 @@ impl Session {
                 detach,
             } => {
                 let (mut remove, add) = match (program, keys) {
+                    (Some(program), _) if replace => (Vec::new(), known(&program)?.rules.clone()),
                     (Some(program), _) => (Vec::new(), self.rules_of(&program).await?),
                     (None, Keys { db: Some(database), keys: None }) if !untagged => {
                         self.edit_of_database(database, tag, whole).await?
@@ -139,7 +142,7 @@ impl Session {
                 };
                 if replace {
                     let rules = extended(&self.last_rules().await?, &add);
-                    for earlier in add.iter().flat_map(|rule| shadowing(&rules, rule)) {
+                    for earlier in add.iter().flat_map(|rule| replaced_by(&rules, rule)) {
                         remove.extend((!remove.contains(&earlier)).then_some(earlier));
                     }
                 }
@@ -253,13 +256,7 @@ impl Session {
 
     /// The rules of a well-known program.
     async fn rules_of(&mut self, program: &str) -> Result<Vec<meta::PlacementRule>, Failure> {
-        let known = programs().iter().find(|known| known.name == program);
-        let known = known.ok_or_else(|| {
-            let text = format!(
-                "there are no known rules for {program:?}: see `codis-admin placement programs`"
-            );
-            Failure::Said(text)
-        })?;
+        let known = known(program)?;
         Ok(known.rules_in(self.compatibility().await?, &self.last_rules().await?).to_vec())
     }
 
@@ -373,5 +370,15 @@ fn overflows(checked: &api::MovesChecked) -> bool {
     servers.any(|server| {
         server.before_bytes() < server.limit_bytes() / 10 * 9
             && evicting.clone().any(|it| it.server == server.addr)
+    })
+}
+
+fn known(program: &str) -> Result<&'static Program, Failure> {
+    let known = programs().iter().find(|known| known.name == program);
+    known.ok_or_else(|| {
+        let text = format!(
+            "there are no known rules for {program:?}: see `codis-admin placement programs`"
+        );
+        Failure::Said(text)
     })
 }

@@ -61,7 +61,10 @@ fn examples(data: &pb::State, kinds: Vec<(CrossSlot, u64)>) -> Vec<pb::requests_
         suggestion.requests.sort_unstable();
         for place in suggestion.requests {
             let mut kind = kinds[place].clone();
-            if outcomes.insert((kind.database, kind.doubt, fails(&kind), kind.strayed > 0)) {
+            // Each of these is cured by itself.
+            let script = (kind.doubt() == ScriptDoubt::UnknownText).then(|| kind.script.clone());
+            if outcomes.insert((script, kind.database, kind.doubt, fails(&kind), kind.strayed > 0))
+            {
                 kind.client.truncate(kind.client.floor_char_boundary(CLIENT_BYTES_MAX));
                 let (cross_slot, hour) = (kind.encode_to_vec(), hours[place]);
                 all.push((place, pb::requests_seen::Kind { cross_slot, hour }));
@@ -129,6 +132,8 @@ impl RequestsSeen {
         *self.watched.lock() = watched;
         let (recent, older): (Vec<_>, Vec<_>) =
             script_keys::recorded(data).partition(|(_, hour)| *hour == data.hours);
+        let may_have_misplaced = script_keys::may_have_misplaced(data)
+            || reported.iter().any(|it| it.strayed > 0 && it.doubt() != ScriptDoubt::ListsUntagged);
         let reported = reported.into_iter().map(|kind| (kind, data.hours));
         let all = recent.into_iter().chain(reported).chain(older);
         let kinds = examples(data, all.filter(|(kind, _)| !self.is_outdated(kind)).collect());
@@ -136,8 +141,12 @@ impl RequestsSeen {
             (data.requests_seen.clone().unwrap_or_default(), watched.as_secs());
         // The time is stored when it has doubled: after a minute at first, and at least hourly.
         let is_due = watched_s >= stored.watched_s + stored.watched_s.clamp(60, 3600);
-        (data.version >= V6 && (is_due || kinds != stored.kinds))
-            .then_some(pb::RequestsSeen { watched_s, kinds })
+        let is_new = (&kinds, may_have_misplaced) != (&stored.kinds, stored.may_have_misplaced);
+        (data.version >= V6 && (is_due || is_new)).then_some(pb::RequestsSeen {
+            watched_s,
+            kinds,
+            may_have_misplaced,
+        })
     }
 }
 
@@ -160,7 +169,7 @@ mod tests {
         let mut data = pb::State { hours: HOURS_MAX, placement, ..Default::default() };
         let seen = [("shop:x", 2), ("cured", 2), ("shop:y", 1), ("old", 0), ("mail", 1)];
         let kinds = examples(&data, seen.map(|(prefix, hour)| kind(prefix, hour)).into());
-        data.requests_seen = Some(pb::RequestsSeen { watched_s: 0, kinds });
+        data.requests_seen = Some(pb::RequestsSeen { kinds, ..Default::default() });
         assert_eq!(
             Vec::from_iter(script_keys::recorded(&data)),
             [kind("shop:x", 2), kind("mail", 1)]

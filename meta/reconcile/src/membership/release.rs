@@ -250,9 +250,15 @@ async fn remove_checks(connection: &mut Client, report: &mut ReleasedServer) -> 
     for Library { name, code } in list.into_iter().flat_map(Value::into_list).filter_map(library) {
         if original(&code) != code {
             let load = [&b"FUNCTION"[..], b"LOAD", b"REPLACE", original(&code)];
-            connection.calls(&[load.map(<[u8]>::to_vec).into()]).await?;
-            let name = name.escape_ascii();
-            report.changes.push(format!("removed the checks from the function library {name}"));
+            let library = name.escape_ascii();
+            match connection.ask(&[load.map(<[u8]>::to_vec).into()]).await?.pop() {
+                // A full server, for example.
+                Some(Value::Error(reason)) => {
+                    let server = &report.addr;
+                    report.note(problem!(ReleasedKeepsChecks { server, library, reason }));
+                }
+                _ => report.changes.push(format!("removed the checks from the library {library}")),
+            }
         }
     }
     Ok(())

@@ -4,15 +4,19 @@
 //! are copied to their place, they go to their owner, and then move like its own. If the owner has
 //! such a key too, only an operator can choose, and the move waits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use codis_client::{Connection, Net, Request, Value};
+use codis_client::{Connection, Net, Value};
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
-use codis_state::placement_rules::groups_with_slots;
-use codis_state::script_keys;
+use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
+use codis_state::script_keys::may_have_misplaced;
+use codis_state::version::V6;
+use codis_state::{identity, sweeps};
 use pb::command::Change;
+use pb::slot_action::Phase;
 
 use super::copy::time_to_live;
 use super::evidence::receipt;
@@ -20,7 +24,7 @@ use super::exclusion::Moment;
 use super::keys::Named;
 use super::link::Link;
 use super::names::shown;
-use super::plan::{GroupMaster, Plan};
+use super::plan::{GroupMaster, Plan, are_in_force, place};
 use super::trouble::Trouble;
 use super::walk::Page;
 use super::{Member, Mover, PENDING_MAX, Servers};
@@ -35,6 +39,25 @@ const NAMED_MAX: usize = 3;
 /// How many keys are sent at once, and how long a server may take for them.
 const STEP_KEYS: usize = 64;
 const STEP_MAX: Duration = Duration::from_secs(10);
+
+/// The CRC-64 at the end of a reply to DUMP. Equal hashes or sets may have different ones.
+type Checksum = [u8; 8];
+
+/// What a leader remembers about misplaced keys, by the group that holds them.
+#[derive(Debug, Default)]
+pub(super) struct Records {
+    /// The conflicts that its log has named.
+    logged: BTreeSet<(u32, Named)>,
+    /// The keys that it has copied and not deleted yet, with the run of the owner that has got
+    /// them. Equal values would prove nothing: two counters may have got one increment each.
+    copied: BTreeMap<(u32, Named), (String, Checksum)>,
+}
+
+impl Records {
+    fn is_copied(&self, key: &(u32, Named), run_id: &str) -> bool {
+        self.copied.get(key).is_some_and(|(run, _)| run == run_id)
+    }
+}
 
 /// The misplaced keys of one server, by slot.
 #[derive(Debug, Default)]
@@ -102,6 +125,20 @@ impl Misplaced {
     }
 }
 
+/// The slots of other groups whose keys on a group count as written by scripts: the group has swept
+/// them, or it runs scripts that use keys of other servers.
+pub(super) fn slots_of_scripts(state: &pb::State, group: u32) -> BTreeSet<u32> {
+    if state.version < V6 {
+        return BTreeSet::new();
+    }
+    if !may_have_misplaced(state) || !groups_with_slots(state).contains(&group) {
+        return sweeps::undone(state, group, 0).map(|(slot, _)| slot).collect();
+    }
+    let is_foreign =
+        |slot: &pb::Slot| ![0, group].contains(&slot.group) && !slot.leftovers_at.contains(&group);
+    (0..).zip(&state.slots).filter(|(_, slot)| is_foreign(slot)).map(|(number, _)| number).collect()
+}
+
 /// Sends a command for each key of a page.
 async fn for_each<C: Connection>(
     link: &mut Link<C>,
@@ -112,43 +149,86 @@ async fn for_each<C: Connection>(
     link.all_well_in(page.database, requests, STEP_MAX).await
 }
 
-/// The CRC-64 at the end of a reply to DUMP; `None` if the key is missing.
-fn checksum(dump: &Value) -> Option<[u8; 8]> {
+/// `None` if the key is missing.
+fn checksum(dump: &Value) -> Option<Checksum> {
     dump.bytes()?.last_chunk().copied()
 }
 
-/// Copies the keys that the owner lacks. Returns a checksum for each value that it has now.
-async fn copy<C: Connection>(
-    (holder, owner): (&mut Link<C>, &mut Link<C>),
-    page: &Page,
-) -> Result<Vec<Option<[u8; 8]>>, Trouble> {
-    let times = for_each(holder, "PTTL", page).await?;
-    let dumps = for_each(holder, "DUMP", page).await?;
-    let known = for_each(owner, "DUMP", page).await?;
-    let mut checksums = Vec::from_iter(known.iter().map(checksum));
-    let (mut places, mut restores): (Vec<_>, Vec<(u32, Request)>) = Default::default();
-    for (place, (time, dump)) in times.iter().zip(dumps).enumerate() {
-        if let (None, Some(time), Some(own)) = (checksums[place], time.integer(), checksum(&dump)) {
-            let (key, time) = (page.keys[place].clone(), time_to_live(time).to_string().into());
-            let restore = vec!["RESTORE".into(), key, time, dump.into_bytes().unwrap_or_default()];
-            restores.push((page.database, restore));
-            places.push((place, own));
-        }
-    }
-    for ((place, own), reply) in places.into_iter().zip(owner.ask(restores, STEP_MAX).await?) {
-        match reply {
-            // A client has just created it. The next scan names the key.
-            Value::Error(why) if why.starts_with("BUSYKEY") => {}
-            Value::Error(why) => return Err(owner.refused("RESTORE", &why)),
-            _ => checksums[place] = Some(own),
-        }
-    }
-    Ok(checksums)
-}
-
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
-    /// Those of the keys that their owner has too. An equal value is a copy only after an
-    /// interrupted attempt: two counters may have got one increment each.
+    /// Collects the misplaced keys of a group that gives up its last slots. They would leave the
+    /// product with its servers.
+    pub(super) async fn collect_from_source(
+        &self,
+        plan: &Plan,
+        moment: &Moment,
+    ) -> Result<(), Trouble> {
+        let group = plan.source.group;
+        if plan.moves.len() < plan.slots || !self.member.read_stale(may_have_misplaced).await? {
+            return Ok(());
+        }
+        let known = self.member.read_stale(move |state| slots_of_scripts(state, group)).await?;
+        let judge = |database, key: &[u8]| {
+            let slot = plan.placement.place(database, key).into();
+            known.contains(&slot).then_some((slot, false))
+        };
+        let evidence = self.evidence_for_room(plan, &plan.source, &[]).await?;
+        let means = (judge, |_: &pb::State| true);
+        let mut found = self.clear(plan, moment, (&plan.source, &evidence), means).await?;
+        let read = |state: &pb::State| {
+            let twins = identity::twins(state);
+            let masters = state.groups.values().filter_map(|group| place(state, group, &twins));
+            (groups_of_slots(state), Vec::from_iter(masters))
+        };
+        let (owners, masters) = self.member.read_stale(read).await?;
+        let (slots, placement) = (BTreeSet::from_iter(found.slots()), Arc::clone(&plan.placement));
+        let mut due = Vec::new();
+        for owner in &masters {
+            let own = found.take(|slot| owners[slot as usize] == owner.group);
+            due.extend((!own.is_empty()).then_some((plan, [&plan.source, owner], own)));
+        }
+        let still = move |state: &pb::State| {
+            // A handover that has begun may have missed the copies.
+            let stays = |number: &u32| {
+                let slot = &state.slots[*number as usize];
+                let phase = slot.action.as_ref().and_then(|action| action.phase.as_ref());
+                slot.group == owners[*number as usize]
+                    && !matches!(phase, Some(Phase::Preparing(_)))
+            };
+            are_in_force(&placement, state)
+                && slots.iter().all(stays)
+                && slots.is_subset(&slots_of_scripts(state, group))
+        };
+        self.collect(moment, &due, plan.moves.iter().map(|one| one.slot).collect(), still).await
+    }
+
+    /// Brings keys from their holders to their owners, unless one exists twice. It succeeds only
+    /// without keys, because scripts may have written more. `slots` and `still` are those of
+    /// [`Self::refuse_script_keys`] and [`Self::bring_to_owner`].
+    pub(super) async fn collect(
+        &self,
+        moment: &Moment,
+        due: &[(&Plan, [&GroupMaster; 2], Misplaced)],
+        slots: Vec<u32>,
+        still: impl Fn(&pb::State) -> bool + Clone + Send + 'static,
+    ) -> Result<(), Trouble> {
+        if due.is_empty() {
+            return Ok(());
+        }
+        // Scripts keep their keys while the move waits for an operator.
+        for (plan, groups, keys) in due {
+            let conflicts = self.conflicts(plan, *groups, keys).await?;
+            if !conflicts.is_empty() {
+                return Err(Trouble::Unfit(conflicts.in_conflict(*groups)));
+            }
+        }
+        self.refuse_script_keys(slots).await?;
+        for (plan, groups, keys) in due {
+            self.bring_to_owner((plan, moment), *groups, keys, still.clone()).await?;
+        }
+        Err(Trouble::Stale)
+    }
+
+    /// Those of the keys that their owner has too, and not from this leader.
     pub(super) async fn conflicts(
         &self,
         plan: &Plan,
@@ -159,36 +239,64 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if self.check_sweeps(holder.group).await? {
             return Err(Trouble::Stale);
         }
-        let (mut old, mut new) = (self.open(holder).await?, self.open(owner).await?);
-        let begun = self.member.read_stale(script_keys::forced_slots).await?;
-        let mut conflicts = Misplaced::default();
+        let (mut link, mut conflicts) = (self.open(owner).await?, Misplaced::default());
         for page in found.pages() {
-            let there = for_each(&mut new, "DUMP", &page).await?;
-            let here = for_each(&mut old, "DUMP", &page).await?;
-            for (key, (here, there)) in page.keys.into_iter().zip(here.iter().zip(&there)) {
-                let slot = plan.placement.place(page.database, &key).into();
-                let is_copy = here == there && begun.contains(&slot);
-                if !is_copy && ![here, there].contains(&&Value::Nil) {
-                    let named = (page.database, key);
-                    if self.is_new_conflict(holder.group, &named) {
-                        tracing::warn!(
-                            "the key \"{}\" of database {} exists both on {} and on its owner {}",
-                            named.1.escape_ascii(),
-                            named.0,
-                            holder.address,
-                            owner.address
-                        );
-                    }
-                    conflicts.add(slot, named);
+            let exists = for_each(&mut link, "EXISTS", &page).await?;
+            let (database, mut records) = (page.database, self.misplaced.lock());
+            for (key, exists) in page.keys.into_iter().zip(exists) {
+                let held = (holder.group, (database, key.clone()));
+                if exists == Value::Integer(0) || records.is_copied(&held, &link.run_id) {
+                    continue;
                 }
+                if records.logged.len() < KEPT_MAX && records.logged.insert(held) {
+                    let (key, holder, owner) =
+                        (key.escape_ascii(), &holder.address, &owner.address);
+                    tracing::warn!(
+                        "the key \"{key}\" of database {database} exists both on {holder} and on \
+                         its owner {owner}"
+                    );
+                }
+                conflicts.add(plan.placement.place(database, &key).into(), (database, key));
             }
+        }
+        if conflicts.is_empty() {
+            // Better to wait now than while scripts are refused.
+            self.settle_on_replicas(&mut link, &plan.rules, owner).await?;
         }
         Ok(conflicts)
     }
 
-    fn is_new_conflict(&self, holder: u32, key: &Named) -> bool {
-        let mut logged = self.logged_conflicts.lock();
-        logged.len() < KEPT_MAX && logged.insert((holder, key.clone()))
+    /// Copies keys that their owner lacks. Each is copied once, because clients may delete it.
+    async fn copy_misplaced(
+        &self,
+        (old, holder): (&mut Link<N::Connection>, u32),
+        new: &mut Link<N::Connection>,
+        page: &Page,
+    ) -> Result<(), Trouble> {
+        let times = for_each(old, "PTTL", page).await?;
+        let dumps = for_each(old, "DUMP", page).await?;
+        let (mut sent, mut restores) = (Vec::new(), Vec::new());
+        for (key, (time, dump)) in page.keys.iter().zip(times.iter().zip(dumps)) {
+            let held = (holder, (page.database, key.clone()));
+            if let (Some(time), Some(checksum), Some(dump)) =
+                (time.integer(), checksum(&dump), dump.into_bytes())
+                && !self.misplaced.lock().is_copied(&held, &new.run_id)
+            {
+                let time = time_to_live(time).to_string().into();
+                restores.push((page.database, vec!["RESTORE".into(), key.clone(), time, dump]));
+                sent.push((held, checksum));
+            }
+        }
+        let (replies, mut result) = (new.ask(restores, STEP_MAX).await?, Ok(()));
+        for ((held, checksum), reply) in sent.into_iter().zip(replies) {
+            match reply {
+                // The next scan names the key.
+                Value::Error(why) if why.starts_with("BUSYKEY") => {}
+                Value::Error(why) => result = Err(new.refused("RESTORE", &why)),
+                _ => _ = self.misplaced.lock().copied.insert(held, (new.run_id.clone(), checksum)),
+            }
+        }
+        result
     }
 
     /// Makes all proxies refuse scripts that use keys of other servers, until these slots have
@@ -204,7 +312,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 
     /// Moves keys to their owner, as long as `still` is true for the state. A key stays if the
-    /// owner has another value, or if it changes meanwhile.
+    /// owner has one already, or if it changes meanwhile.
     pub(super) async fn bring_to_owner(
         &self,
         (plan, moment): (&Plan, &Moment),
@@ -215,10 +323,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let (mut old, mut new) = (self.open(holder).await?, self.open(owner).await?);
         old.refuse_same_server(&mut new).await?;
         let groups = [holder.group, owner.group];
-        let mut copied = Vec::new();
-        for page in found.pages() {
+        let pages = found.pages();
+        for page in &pages {
             let _inside = self.enter_while(moment, groups, still.clone()).await?;
-            copied.push((copy((&mut old, &mut new), &page).await?, page));
+            self.copy_misplaced((&mut old, holder.group), &mut new, page).await?;
         }
         let (since, position) = (self.net.now(), receipt(&mut new, owner.group).await?);
         let evidence = loop {
@@ -231,15 +339,17 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             self.net.sleep(PENDING_MAX).await;
         };
         let mut moved = 0;
-        for (checksums, mut page) in copied {
+        for mut page in pages {
             let _inside = self.enter_while(moment, groups, still.clone()).await?;
-            // A full owner may have evicted a key.
-            let there = for_each(&mut new, "EXISTS", &page).await?;
-            let here = for_each(&mut old, "DUMP", &page).await?;
-            let mut are_copies = (0..checksums.len()).map(|place| {
-                there[place] == Value::Integer(1) && checksum(&here[place]) == checksums[place]
+            // The same run of the owner is still there.
+            new.text(&["PING"]).await?;
+            let mut dumps = for_each(&mut old, "DUMP", &page).await?.into_iter();
+            page.keys.retain(|key| {
+                let now = dumps.next().as_ref().and_then(checksum);
+                let held = (holder.group, (page.database, key.clone()));
+                let copied = self.misplaced.lock().copied.remove(&held);
+                copied.is_some_and(|(run, then)| run == new.run_id && Some(then) == now)
             });
-            page.keys.retain(|_| are_copies.next() == Some(true));
             moved += page.keys.len();
             if let Some((database, removal)) = evidence.removal(page) {
                 old.all_well_in(database, vec![removal], STEP_MAX).await?;

@@ -136,8 +136,7 @@ pub struct Mover<'a, M, S, N> {
     saves: Saves,
     inquiries: Inquiries,
     checks: Mutex<Checks>,
-    /// The misplaced keys that the log has named, with the groups that hold them.
-    logged_conflicts: Mutex<BTreeSet<(u32, keys::Named)>>,
+    misplaced: Mutex<misplaced::Records>,
     /// For each pair of a source and a target, the run of the target in which old keys were removed
     /// last.
     cleared: Mutex<BTreeMap<(u32, u32), String>>,
@@ -176,7 +175,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             saves: Saves::default(),
             inquiries: Inquiries::default(),
             checks: Mutex::default(),
-            logged_conflicts: Mutex::default(),
+            misplaced: Mutex::default(),
             cleared: Mutex::default(),
             plans: AsyncMutex::default(),
         }

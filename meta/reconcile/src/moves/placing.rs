@@ -23,9 +23,8 @@ use super::backoff::Backoffs;
 use super::copy::Copying;
 use super::destinations::Destinations;
 use super::exclusion::Moment;
-use super::misplaced::Misplaced;
+use super::misplaced::{Misplaced, slots_of_scripts};
 use super::plan::{Placing, Plan};
-use super::returned::swept_slots;
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
 use crate::fence::barriers::Barrier;
@@ -212,21 +211,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 due.extend((!own.is_empty()).then_some((plan, [&plan.source, owner], own)));
             }
         }
-        if due.is_empty() {
-            return Ok(());
-        }
-        // Scripts keep their keys while the change waits for an operator.
-        for (plan, groups, keys) in &due {
-            let conflicts = self.conflicts(plan, *groups, keys).await?;
-            if !conflicts.is_empty() {
-                return Err(Trouble::Unfit(conflicts.in_conflict(*groups)));
-            }
-        }
-        self.refuse_script_keys(Vec::new()).await?;
-        for (plan, groups, keys) in &due {
-            self.bring_to_owner((plan, moment), *groups, keys, still_changes(placing)).await?;
-        }
-        Err(Trouble::Stale)
+        self.collect(moment, &due, Vec::new(), still_changes(placing)).await
     }
 
     /// Fails if two groups use the same server: removing leftovers of one would delete data of the
@@ -252,8 +237,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         moment: &Moment,
     ) -> Result<Misplaced, Trouble> {
         let (change, group) = (&placing.change, plan.source.group);
-        let swept = self.member.read_stale(move |state| swept_slots(state, group)).await?;
-        let is_data = |slot: u32| placing.has_script_keys || swept.contains(&slot);
+        let known = self.member.read_stale(move |state| slots_of_scripts(state, group)).await?;
+        let is_data = |slot: u32| known.contains(&slot);
         let judge = |database, key: &[u8]| {
             let slot = change.before.place(database, key);
             if change.groups[usize::from(slot)] == group {
@@ -262,8 +247,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let comes = change.group_after(database, key) == group;
             let is_concerned =
                 change.before.slot(database, key) != change.after.slot(database, key);
-            (comes || is_concerned && !placing.copying && is_data(slot.into()))
-                .then_some((slot.into(), comes && placing.copying))
+            (comes
+                || is_concerned && !placing.copying && (placing.is_lenient || is_data(slot.into())))
+            .then_some((slot.into(), comes && placing.copying))
         };
         // Rules change only when no group has old copies of slots.
         let evidence = self.evidence_for_room(plan, &plan.source, &[]).await?;

@@ -11,7 +11,7 @@ use codis_state::placement::Placement;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
 use codis_state::settings::{self, Setting};
 use codis_state::version::V6;
-use codis_state::{actions, recovery, script_keys};
+use codis_state::{actions, recovery};
 use pb::slot_action;
 
 /// The phase of a slot's move, with the epoch that identifies it.
@@ -307,8 +307,8 @@ pub(super) struct Placing {
     pub(super) waits: bool,
     /// The last recorded failure.
     pub(super) failure: String,
-    /// Misplaced keys count as written by scripts, wherever they are.
-    pub(super) has_script_keys: bool,
+    /// `script_keys` lets scripts use keys of other servers.
+    pub(super) is_lenient: bool,
 }
 
 impl Placing {
@@ -363,7 +363,8 @@ impl Placing {
             waits: !all.leftovers_at.is_empty() || state.slots.iter().any(moves),
             has_doubts: !recovery::in_doubt(state).is_empty(),
             failure: next.failure.clone(),
-            has_script_keys: state.version >= V6 && script_keys::may_have_misplaced(state),
+            is_lenient: state.version >= V6
+                && settings::text(state, Setting::ScriptKeys) != "refuse",
             change,
         })
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use codis_conventions::reserved::SWEPT_KEY;
 use codis_proto::meta::v1 as pb;
-use codis_state::version::{V4, V6};
+use codis_state::version::V4;
 use codis_state::{identity, sweeps};
 use pb::command::Change;
 
@@ -54,13 +54,6 @@ impl Default for Checks {
 fn last_sweep(state: &pb::State, group: u32) -> u64 {
     let sweeps = state.groups.get(&group).into_iter().flat_map(|group| &group.sweeps);
     sweeps.map(|sweep| sweep.number).max().unwrap_or(0)
-}
-
-/// The slots whose keys on a group are newer than their sweep, once [`Mover::check_sweeps`] has
-/// found no old copies there. Before cluster version 6, nothing follows from that.
-pub(super) fn swept_slots(state: &pb::State, group: u32) -> BTreeSet<u32> {
-    let slots = sweeps::undone(state, group, 0).map(|(slot, _)| slot);
-    slots.filter(|_| state.version >= V6).collect()
 }
 
 /// Gives the server's data the sweep `number`, unless it lacks the sweep `least`. Returns the

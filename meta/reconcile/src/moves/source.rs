@@ -115,6 +115,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if slots.is_empty() {
             return Ok(());
         }
+        self.collect_from_source(plan, moment).await?;
         let ready = self.make_room(plan, moment, &slots).await?;
         if ready.is_empty() {
             return Ok(());

@@ -13,9 +13,8 @@ use super::evidence::Evidence;
 use super::exclusion::{Inside, Moment};
 use super::foreign_counts::ForeignCounts;
 use super::link::{CALL_MAX, Link};
-use super::misplaced::Misplaced;
+use super::misplaced::{Misplaced, slots_of_scripts};
 use super::plan::{GroupMaster, Plan, Rules, SlotMove, are_in_force};
-use super::returned::swept_slots;
 use super::trouble::{Trouble, unfit};
 use super::walk::{Page, SCAN_COUNT, Walk};
 use super::{Member, Mover, Servers};
@@ -95,9 +94,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         }
         let mut unknown = self.remove_copies(plan, moment, target, slots).await?;
         let (group, groups) = (target.group, [target, &plan.source]);
-        let swept = self.member.read_stale(move |state| swept_slots(state, group)).await?;
+        let known = self.member.read_stale(move |state| slots_of_scripts(state, group)).await?;
         let (mut new, mut obstacles) =
-            (unknown.take(|slot| swept.contains(&slot)), BTreeMap::new());
+            (unknown.take(|slot| known.contains(&slot)), BTreeMap::new());
         if !new.is_empty() {
             let conflicts = self.conflicts(plan, groups, &new).await?;
             obstacles.extend(conflicts.slots().map(|slot| (slot, conflicts.in_conflict(groups))));
@@ -106,8 +105,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if !new.is_empty() {
             self.refuse_script_keys(new.slots().collect()).await?;
             let (moves, own) = (still_move(plan, group, slots), BTreeSet::from_iter(new.slots()));
-            let still =
-                move |state: &pb::State| moves(state) && own.is_subset(&swept_slots(state, group));
+            let still = move |state: &pb::State| {
+                moves(state) && own.is_subset(&slots_of_scripts(state, group))
+            };
             self.bring_to_owner((plan, moment), groups, &new, still).await?;
             return Err(Trouble::Stale);
         }

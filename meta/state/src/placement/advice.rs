@@ -28,6 +28,8 @@ pub enum Advice {
     Database(u32),
     /// Rules for single databases separate the two ends of a MOVE. These commands remove them.
     Removal(String),
+    /// No rule helps yet, because proxies lack the text of the script.
+    Load,
     /// No rule helps, because the request has no keys and needs all data on one server.
     OneGroup,
 }
@@ -46,7 +48,7 @@ impl Advice {
             }
             Self::Replacement(rule) => Some(Self::Rule(rule.clone()).arguments()? + " --replace"),
             Self::Database(database) => Some(format!("--db {database} --whole")),
-            Self::Removal(_) | Self::OneGroup => None,
+            Self::Removal(_) | Self::Load | Self::OneGroup => None,
         }
     }
 
@@ -57,7 +59,11 @@ impl Advice {
             Self::Program(program) => &program.rules,
             Self::Rule(rule) => std::slice::from_ref(rule),
             // Not for a whole database, because other programs may use it.
-            Self::Replacement(_) | Self::Database(_) | Self::Removal(_) | Self::OneGroup => &[],
+            Self::Replacement(_)
+            | Self::Database(_)
+            | Self::Removal(_)
+            | Self::Load
+            | Self::OneGroup => &[],
         }
     }
 }
@@ -103,12 +109,12 @@ pub fn slots_of(placement: &Placement, request: &CrossSlot) -> BTreeSet<u16> {
 }
 
 /// Whether rules put all these keys of a database in one slot. For a single key: whether a rule
-/// applies to it at all.
+/// applies to it at all. An empty name stands for an unknown key, which needs a rule too.
 #[must_use]
 pub fn joins<K: AsRef<[u8]>>(placement: &Placement, database: u32, keys: &[K]) -> bool {
-    let slot = |key: &K| match keys.len() {
-        1 => placement.slot(database, key.as_ref()),
-        _ => Some(placement.place(database, key.as_ref())),
+    let slot = |key: &K| match keys.len() == 1 || key.as_ref().is_empty() {
+        true => placement.slot(database, key.as_ref()),
+        false => Some(placement.place(database, key.as_ref())),
     };
     let mut slots = keys.iter().map(slot);
     let first = slots.next().flatten();
@@ -122,7 +128,7 @@ pub fn is_cured(placement: &Placement, request: &CrossSlot) -> bool {
         return slots_of(placement, request).len() <= 1;
     }
     match placement.of_whole(request.database) {
-        Some(_) => !needs_one_group(request),
+        Some(_) => !needs_one_group(request) && request.doubt() != ScriptDoubt::UnknownText,
         None => {
             request.doubt() == ScriptDoubt::None
                 && joins(placement, request.database, &request.keys)
@@ -196,11 +202,12 @@ pub fn suggest(
     let mut replacements: BTreeMap<String, Suggestion> = BTreeMap::new();
     let mut databases: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
     let mut removals: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    let mut keyless = Vec::new();
+    let (mut keyless, mut unknown) = (Vec::new(), Vec::new());
     for (place, request) in requests.iter().enumerate().filter(|(_, it)| !is_cured(&known, it)) {
         let advice = match moved(request) {
             Some((key, databases)) => Advice::Removal(known.removal(key, databases)),
             None if needs_one_group(request) => Advice::OneGroup,
+            None if request.doubt() == ScriptDoubt::UnknownText => Advice::Load,
             None if request.doubt() != ScriptDoubt::None => Advice::Database(request.database),
             None => advise(&known, request.database, &request.keys),
         };
@@ -220,6 +227,7 @@ pub fn suggest(
             }
             Advice::Database(whole) => databases.entry(whole).or_default().push(place),
             Advice::Removal(commands) => removals.entry(commands).or_default().push(place),
+            Advice::Load => unknown.push(place),
             Advice::OneGroup => keyless.push(place),
         }
     }
@@ -246,7 +254,8 @@ pub fn suggest(
     all.extend(replacements.into_values());
     let others = databases.into_iter().map(|(whole, of)| (Advice::Database(whole), of));
     let removals = removals.into_iter().map(|(commands, of)| (Advice::Removal(commands), of));
-    let others = others.chain(removals).chain([(Advice::OneGroup, keyless)]);
+    let others =
+        others.chain(removals).chain([(Advice::Load, unknown), (Advice::OneGroup, keyless)]);
     let others = others.filter(|(_, requests)| !requests.is_empty());
     all.extend(others.map(|(advice, requests)| Suggestion { advice, requests }));
     Ok(all)

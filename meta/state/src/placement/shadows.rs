@@ -50,6 +50,19 @@ pub fn shadowing(rules: &[pb::PlacementRule], rule: &pb::PlacementRule) -> Vec<p
     earlier.filter(|it| Rule::of(it).is_ok_and(|it| it.shadows(&later))).cloned().collect()
 }
 
+/// Those of the [`shadowing`] rules that have no other keys than `rule`.
+#[must_use]
+pub fn replaced_by(
+    rules: &[pb::PlacementRule],
+    rule: &pb::PlacementRule,
+) -> Vec<pb::PlacementRule> {
+    let is_narrower = |earlier: &pb::PlacementRule| match (Rule::of(earlier), Rule::of(rule)) {
+        (Ok(old), Ok(new)) => old.database == new.database && new.find(&old.example()).is_some(),
+        _ => false,
+    };
+    shadowing(rules, rule).into_iter().filter(is_narrower).collect()
+}
+
 /// Says so if other `rules` shadow one of them.
 #[must_use]
 pub fn shadow_note(rules: &[pb::PlacementRule], rule: &pb::PlacementRule) -> Option<Problem> {

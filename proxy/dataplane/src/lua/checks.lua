@@ -119,9 +119,13 @@ local function __codis_refusal(name, kind, other)
   if what == 'part of ' then
     state.remark = state.remark or text
   elseif state.mode == '~' then
-    local space = name:match('^[^:]*:') or name:match('^[^%p]*%p')
-    state.space = not state.note and kind ~= 'list' and not name:find('{', 1, true) and space
-      and (first or name):sub(1, #space - 1) == space:sub(1, -2) and space
+    -- The namespace that all names share so far, as advice.rs finds it.
+    local known, space = state.space or first or name, nil
+    for _, pattern in ipairs({ '^[^%p]*%p', '^[^:]*:' }) do
+      local own = name:match(pattern)
+      if own and (known:sub(1, #own) == own or known == own:sub(1, -2)) then space = own end
+    end
+    state.space = kind ~= 'list' and not name:find('{', 1, true) and space
     state.note = 'reported: ' .. text
   else
     local is_refused = state.mode == '!' or state.mode == '+' and kind ~= 'list' and kind ~= 'all'

@@ -91,6 +91,7 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
         users: CentralUsers::of(topology),
         rules: Rules {
             script_keys: rules.script_keys(),
+            collects_misplaced: rules.collects_misplaced,
             checks_functions: rules.checks_functions,
             access: rules.access(),
             manual_failover: rules.manual_failover,

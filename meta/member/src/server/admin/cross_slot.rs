@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use codis_conventions::text::time;
 use codis_problems::{Notes as _, Problem, english, phrase, problem};
 use codis_proto::admin::v1 as api;
-use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
+use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::compatibility::Compatibility;
@@ -91,14 +91,10 @@ pub(super) fn show(
         Advice::Program(_) | Advice::Rule(_) | Advice::Replacement(_) | Advice::Database(_) => {
             advice.arguments().as_deref().map(add)
         }
-        Advice::OneGroup => None,
-    };
-    let is_unseen = |place: &usize| {
-        let (kind, doubts) = (&all[*place], [ScriptDoubt::UnknownText, ScriptDoubt::PlainLibrary]);
-        !placement::fails(kind) && doubts.contains(&kind.doubt())
+        Advice::Load | Advice::OneGroup => None,
     };
     let phrase = match (advice, command) {
-        (_, Some(command)) if requests.iter().all(is_unseen) => phrase!(LoadAgain { command }),
+        (Advice::Load, _) => phrase!(LoadAgain {}),
         // Most programs share this database. A module's command needs all of it anyway.
         (Advice::Database(database @ 0), Some(command))
             if !all[requests[0]].command.contains('.') =>

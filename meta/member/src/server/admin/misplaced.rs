@@ -156,7 +156,7 @@ mod tests {
         let command = "codis-admin placement add --keys 'jobs:*' --tag 'jobs'";
         assert!(
             shown.ends_with(&format!(
-                "If scripts use them, keep them together with a placement rule: {command}"
+                "If scripts use them, add a placement rule before the moves: {command}"
             )),
             "{shown}"
         );

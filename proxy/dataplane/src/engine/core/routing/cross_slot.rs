@@ -31,14 +31,17 @@ const OTHER_CLIENTS: &str = "other clients";
 /// How much of a key is remembered, in bytes.
 const KEY_BYTES_MAX: usize = 256;
 
-/// After a successful request of a known kind, other successful requests are not checked for this
-/// long. This makes the check almost free.
+/// After this many successful requests of known kinds in a second, each further one starts a backoff
+/// in which others are not checked. This makes the check almost free for a busy shard.
+const KNOWN_PER_SECOND_MAX: u32 = 1000;
 const BACKOFF_US: u64 = 1000;
 
 #[derive(Debug, Default)]
 pub(crate) struct CrossSlots {
     kinds: Vec<CrossSlot>,
     backoff_until_us: u64,
+    /// A second, and how many successful requests of known kinds it has had.
+    known: (u32, u32),
     /// A second, and the databases and scripts without checks that were recorded in it.
     unchecked: (u32, AHashSet<(u16, Vec<u8>)>),
 }
@@ -144,7 +147,11 @@ impl Core {
         let kind = self.kind_of(Some(session), (id, database), keys);
         let is_known = self.add_kind(CrossSlot { refused: is_refused.into(), ..kind });
         if is_known && !is_refused {
-            self.cross_slots.backoff_until_us = self.now_us + BACKOFF_US;
+            let (now, (second, count)) = (self.now_s(), self.cross_slots.known);
+            self.cross_slots.known = (now, if second == now { count + 1 } else { 1 });
+            if self.cross_slots.known.1 >= KNOWN_PER_SECOND_MAX {
+                self.cross_slots.backoff_until_us = self.now_us + BACKOFF_US;
+            }
         }
     }
 
@@ -200,7 +207,8 @@ impl Core {
         doubt: ScriptDoubt,
     ) {
         let ScriptCall { session, id, database, .. } = call;
-        if self.is_whole(database) {
+        // Another server would lack a script that no proxy can load.
+        if self.is_whole(database) && doubt != ScriptDoubt::UnknownText {
             return;
         }
         let (now, script) = (self.now_s(), &script[..script.len().min(KEY_BYTES_MAX)]);

@@ -49,12 +49,12 @@ pub(super) fn without_checks(id: CommandId, reply: &[u8]) -> Vec<u8> {
 
 /// The masters' replies to FUNCTION STATS without twins. In `parts`, each is followed by the reply
 /// to FUNCTION LIST, which a busy master refuses.
-pub(super) fn own_stats(parts: &[Part]) -> Vec<Part> {
+pub(super) fn own_stats(core: &Core, parts: &[Part]) -> Vec<Part> {
     let twins = |list: &Part| {
         let functions = read::elements(&list.reply)?.filter_map(|it| read::field(it, b"functions"));
         Some(functions.filter_map(read::elements).flatten().filter(|it| is_twin(it)).count() as i64)
     };
-    let of_any = parts.chunks_exact(2).find_map(|pair| twins(&pair[1]));
+    let of_any = parts.chunks_exact(2).find_map(|pair| twins(&pair[1])).or(core.twins_listed());
     let own = |pair: &[Part]| {
         let own = stats(&pair[0].reply, twins(&pair[1]).or(of_any));
         Part { group: pair[0].group, reply: own.unwrap_or_else(|| pair[0].reply.clone()) }

@@ -430,7 +430,9 @@ impl FanOuts {
                 let trial = std::mem::take(trial);
                 return self.on_tried(core, index, trial, parts.remove(0));
             }
-            Work::FunctionStats => Rule::Running.merge(&libraries::own_stats(&parts), protocol),
+            Work::FunctionStats => {
+                Rule::Running.merge(&libraries::own_stats(core, &parts), protocol)
+            }
             Work::Memory => memory::merge(&parts, protocol),
             Work::Acks(wait) => {
                 let wait = *wait;

@@ -194,6 +194,7 @@ impl Core {
     pub(super) fn refuses(&self, id: CommandId) -> Refuses {
         match id {
             _ if self.script_keys() != ScriptKeys::Refuse => Refuses::Nothing,
+            _ if self.routes.topology.rules.collects_misplaced => Refuses::All,
             _ if self.compatibility().refuses_lists_and_functions() => Refuses::All,
             ids::FCALL | ids::FCALL_RO => Refuses::Nothing,
             _ => Refuses::Names,
@@ -224,6 +225,16 @@ impl Core {
         };
         scripts.checks.follow(&self.routes.topology);
         Some(scripts.checks.of(digest, body))
+    }
+
+    /// Whether code that cannot be checked has to wait, because it could write misplaced keys while
+    /// a move collects them.
+    pub(super) fn holds_unchecked(&self, call: ScriptCall<'_>) -> bool {
+        self.routes.topology.rules.collects_misplaced && !self.is_whole(call.database)
+    }
+
+    pub(super) fn is_unchecked(&mut self, call: ScriptCall<'_>, digest: Digest) -> bool {
+        self.known_script(call, digest).is_some_and(|it| it.analysis.doubt != ScriptDoubt::None)
     }
 
     /// Whether a call of the script with this digest gets checks.

@@ -73,18 +73,22 @@ impl Core {
 
     /// Whether a call has to wait: for the list of the group's functions, or because it may use
     /// keys that are being handed over.
-    pub(super) fn function_must_wait(&mut self, group: u32, request: &Request<'_>) -> bool {
+    pub(super) fn function_must_wait(&mut self, group: u32, call: ScriptCall<'_>) -> bool {
         if !self.checks_functions() {
             return false;
         }
-        let name = request.arg(1).to_ascii_lowercase();
+        let name = call.request.arg(1).to_ascii_lowercase();
         let known = self.scripts.functions.entry(group).or_default();
         let (form, age_us) = (known.forms.get(&name).copied(), self.now_us - known.listed_us);
         let is_known = form.is_some() || known.missing >= MISSING_MAX;
+        let is_held = match form {
+            Some(Form::Plain) => self.holds_unchecked(call),
+            _ => self.gives_keys(group),
+        };
         if is_known && age_us < REFRESH_US || !self.ask_for_functions(group, name) {
-            return form != Some(Form::Plain) && self.gives_keys(group);
+            return is_held;
         }
-        !is_known || age_us >= 2 * REFRESH_US || form != Some(Form::Plain) && self.gives_keys(group)
+        !is_known || age_us >= 2 * REFRESH_US || is_held
     }
 
     /// Returns whether the answer will come.
@@ -126,6 +130,13 @@ impl Core {
         self.wake_parked();
     }
 
+    /// How many twins a master had when this shard last listed its functions.
+    pub(crate) fn twins_listed(&self) -> Option<i64> {
+        let known = self.scripts.functions.values().filter(|known| !known.forms.is_empty());
+        let forms = known.max_by_key(|known| known.listed_us)?.forms.values();
+        Some(forms.filter(|it| matches!(it, Form::WithTwin | Form::WithAddedTwin)).count() as i64)
+    }
+
     /// The libraries may have changed.
     pub(crate) fn forget_functions(&mut self) {
         for known in self.scripts.functions.values_mut() {
@@ -148,7 +159,8 @@ impl Core {
         }
         let only_reports = !is_watched
             && form == Some(&Form::WithAddedTwin)
-            && !self.compatibility().added_checks_refuse();
+            && !self.compatibility().added_checks_refuse()
+            && !self.routes.topology.rules.collects_misplaced;
         let context = self.context(group, (call, is_watched), |context, rules| {
             let refuses = if only_reports { Refuses::Nothing } else { context.refuses };
             Context { refuses, ..*context }.for_function(rules)

@@ -216,10 +216,15 @@ impl Core {
             return false;
         }
         if matches!(id, ids::FCALL | ids::FCALL_RO) {
-            return self.function_must_wait(group, request);
+            return self.function_must_wait(group, call);
         }
         let is_by_digest = matches!(id, ids::EVALSHA | ids::EVALSHA_RO);
         if is_by_digest && !self.scripts.is_complete && !self.scripts.has(request.arg(1)) {
+            return true;
+        }
+        if self.holds_unchecked(call)
+            && self.called_script(id, request).is_some_and(|it| self.is_unchecked(call, it))
+        {
             return true;
         }
         self.script_keys() != ScriptKeys::Off
