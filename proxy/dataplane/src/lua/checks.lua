@@ -232,6 +232,10 @@ local function __codis_command(command, name, ...)
     return __codis_refusal('\255', 'list', command)
   end
   if command == 'publish' or command == 'spublish' then return __codis_refusal(name, 'channel') end
+  local is_near = #words == 0 and type(name) == 'string' and __codis_find(name, __codis_context)
+  -- For such a request, the search pays only if the command comes again.
+  __codis_step[spelling] = step or false
+  if is_near and step == nil then return end
   local steps = __codis_key_steps
   local _, at = __codis_find(steps, ' ' .. command .. '=', 1, true)
   if at then
@@ -246,7 +250,7 @@ local function __codis_command(command, name, ...)
     end
     return
   end
-  if #words == 0 and type(name) == 'string' and __codis_find(name, __codis_context) then return end
+  if is_near then return end
   -- The server says which arguments are keys.
   for _, key in ipairs(redis.pcall('command', 'getkeys', command, name, ...)) do
     local text = not __codis_find(key, __codis_context) and __codis_refusal(key)

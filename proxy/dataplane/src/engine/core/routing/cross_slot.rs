@@ -31,8 +31,8 @@ const OTHER_CLIENTS: &str = "other clients";
 /// How much of a key is remembered, in bytes.
 const KEY_BYTES_MAX: usize = 256;
 
-/// After this many successful requests of known kinds in a second, each further one starts a backoff
-/// in which others are not checked. This makes the check almost free for a busy shard.
+/// After this many successful requests of known kinds in a second, each further one starts a
+/// backoff in which others are not checked. This makes the check almost free for a busy shard.
 const KNOWN_PER_SECOND_MAX: u32 = 1000;
 const BACKOFF_US: u64 = 1000;
 
