@@ -196,7 +196,7 @@ fn after_a_flushall_the_list_names_the_time_that_restores_all_data() {
 
 #[test]
 #[ignore = "runs in make test-full"]
-fn a_backup_leaves_old_copies_out_and_gives_a_new_product_its_keys_and_rules() {
+fn a_restore_leaves_misplaced_keys_out_and_gives_a_new_product_its_keys_and_rules() {
     let (bed, store) = (Bed::start(1), Folder::new());
     let (url, mut client) = (store.url(), bed.proxies[0].client());
     bed.admin.run("placement add --keys l:* --tag lists");
@@ -206,19 +206,20 @@ fn a_backup_leaves_old_copies_out_and_gives_a_new_product_its_keys_and_rules() {
     bed.admin.run("slots migrate --beg 0 --end 99 --gid 2 --wait");
     let moved = key_of(7);
     client.call(&["SET", &moved, "new"]);
-    // As a server has it after a restart from an old snapshot.
+    // A key that is written after the sweep is no copy, so the backup keeps it.
     eventually("the leftovers are gone", || {
         !json(&bed.admin, "slots list").to_string().contains("leftovers_at\":[1")
     });
     bed.servers[0][0].client().call(&["SET", &moved, "old"]);
     let made = json(&bed.admin, &format!("backup create --to {url} --wait"));
     let expected = content(&mut client);
-    assert_eq!(made["keys"], expected.len());
+    assert_eq!(made["keys"], expected.len() + 1);
 
     let new = Bed::start(1);
     new.admin.run("slots migrate --beg 512 --end 1023 --gid 1 --wait");
     new.admin.run("config set migration_snapshot never");
     let said = new.admin.run(&format!("backup restore {} --confirm", from(&url)));
+    assert!(said.contains("did not serve them: 1."), "{said}");
     assert!(said.contains("codis-admin config set 'migration_snapshot=always'"), "{said}");
     let mut client = new.proxies[0].client();
     assert_eq!(content(&mut client), expected);
