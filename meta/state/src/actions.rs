@@ -90,6 +90,7 @@ pub(super) fn create(data: &mut pb::State, change: &pb::SlotActionCreate) -> Res
             order: data.order_last,
             failure: String::new(),
             refuses_script_keys: false,
+            guards_copies: false,
             phase,
         };
         let slot = &mut data.slots[slot];

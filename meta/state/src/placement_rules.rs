@@ -179,7 +179,7 @@ pub(super) fn edit(data: &mut pb::State, change: &pb::PlacementEdit) -> Result<(
         super::recovery::refuse_doubt(data)?;
         let phase = Some(Phase::Pending(Pending {}));
         placement.change =
-            Some(pb::PlacementChange { rules, phase, refuses_script_keys, failure: String::new() });
+            Some(pb::PlacementChange { rules, phase, refuses_script_keys, ..Default::default() });
     }
     data.placement = Some(placement);
     Ok(())

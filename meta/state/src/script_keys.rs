@@ -1,11 +1,15 @@
 //! What the state knows about requests that need keys of several slots, and what proxies do with
 //! scripts that use keys of other servers.
 
+use std::collections::BTreeMap;
+
 use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
+use pb::placement_change::Phase;
 use prost::Message as _;
 
+use crate::actions::has_copies;
 use crate::placement_rules::groups_with_slots;
 use crate::refusal::Refusal;
 use crate::settings::{self, Setting};
@@ -34,12 +38,59 @@ pub(crate) fn in_force(data: &pb::State) -> pb::ScriptKeys {
     }
 }
 
+/// Whether the checks may let a script use keys of other servers, so that they must keep it away
+/// from copies.
+#[must_use]
+pub fn guards_copies(data: &pb::State) -> bool {
+    data.version >= V6
+        && match settings::text(data, Setting::ScriptKeys) {
+            "report" => true,
+            // Under an older compatibility, some functions are only reported.
+            "refuse" => may_have_misplaced(data),
+            _ => false,
+        }
+}
+
+/// Where each group with slots has copies, or is about to get them, if [`guards_copies`] holds.
+pub(crate) fn copies(data: &pb::State) -> BTreeMap<u32, Vec<pb::Copies>> {
+    if !guards_copies(data) {
+        return BTreeMap::new();
+    }
+    let slots_where = |is_chosen: &dyn Fn(&pb::Slot) -> bool| -> Vec<u32> {
+        (0..).zip(&data.slots).filter(|(_, it)| is_chosen(it)).map(|(number, _)| number).collect()
+    };
+    let of_group = |group: u32| {
+        let slots = slots_where(&|slot| {
+            let coming = slot.action.as_ref().filter(|action| action.target == group);
+            slot.leftovers_at.contains(&group)
+                || coming.is_some_and(|action| action.guards_copies || has_copies(slot))
+        });
+        let mut all = vec![pb::Copies { slots, ..Default::default() }];
+        if let Some(placement) = &data.placement {
+            let next = placement.change.iter().filter(|change| {
+                change.guards_copies || !matches!(change.phase, Some(Phase::Pending(_)))
+            });
+            let past = placement.leftovers_at.contains(&group).then_some(&placement.past);
+            all.extend(next.map(|change| &change.rules).chain(past).map(|rules| pb::Copies {
+                slots: slots_where(&|slot| slot.group == group),
+                has_rules: true,
+                rules: rules.clone(),
+            }));
+        }
+        all.retain(|copies| !copies.slots.is_empty());
+        (group, all)
+    };
+    groups_with_slots(data).into_iter().map(of_group).collect()
+}
+
 pub(crate) fn refuse(data: &mut pb::State, change: &pb::ScriptKeysRefuse) -> Result<(), Refusal> {
     version::need(data, V6, "misplaced keys cannot be moved")?;
     let ended = || Refusal::new(Code::InvalidValue, "that move has ended: check its state");
     if change.slots.is_empty() {
         let next = data.placement.as_mut().and_then(|placement| placement.change.as_mut());
-        next.ok_or_else(ended)?.refuses_script_keys = true;
+        let next = next.ok_or_else(ended)?;
+        next.refuses_script_keys |= !change.only_copies;
+        next.guards_copies = true;
     }
     let moves = |slot: &u32| data.slots.get(*slot as usize).is_some_and(|it| it.action.is_some());
     if !change.slots.iter().all(moves) {
@@ -47,7 +98,8 @@ pub(crate) fn refuse(data: &mut pb::State, change: &pb::ScriptKeysRefuse) -> Res
     }
     for slot in &change.slots {
         if let Some(action) = &mut data.slots[*slot as usize].action {
-            action.refuses_script_keys = true;
+            action.refuses_script_keys |= !change.only_copies;
+            action.guards_copies = true;
         }
     }
     Ok(())

@@ -9,13 +9,17 @@ use std::collections::BTreeMap;
 use codis_proto::meta::v1 as pb;
 
 use super::refusal::Refusal;
-use super::{actions, groups, placement_rules, slots, version};
+use super::{actions, groups, placement_rules, script_keys, slots, version};
 
 /// How many sweeps a group remembers. Those of one hour between the same servers count as one.
+///
+/// Neither applies if there may be misplaced keys, because only the number of a slot's own sweep
+/// tells them from old copies. A slot is in one sweep of a group at most, which bounds the list.
 const COUNT_MAX: usize = 64;
 
 /// Records the slots of a sweep, while they still have their receipts.
 pub(super) fn record(data: &mut pb::State, group: u32, number: u64, swept: &[u32]) {
+    let is_exact = script_keys::guards_copies(data) || script_keys::may_have_misplaced(data);
     let (hour, all) = (data.hours, &data.slots);
     let Some(group) = data.groups.get_mut(&group) else { return };
     let run_id = group.servers.first().map(|master| master.run_id.clone()).unwrap_or_default();
@@ -44,7 +48,8 @@ pub(super) fn record(data: &mut pb::State, group: u32, number: u64, swept: &[u32
         history(all[*slot as usize].receipt.as_ref()) == history(sweep.receipt.as_ref())
     };
     group.sweeps.retain(|earlier| {
-        let is_continued = (earlier.hour, &earlier.run_id) == (hour, &run_id)
+        let is_continued = !is_exact
+            && (earlier.hour, &earlier.run_id) == (hour, &run_id)
             && swept.iter().any(|slot| is_of(earlier, slot));
         if is_continued {
             add(&earlier.slots, earlier.receipt.as_ref());
@@ -52,7 +57,9 @@ pub(super) fn record(data: &mut pb::State, group: u32, number: u64, swept: &[u32
         !is_continued && !earlier.slots.is_empty()
     });
     group.sweeps.extend(by_history.into_values());
-    group.sweeps.drain(..group.sweeps.len().saturating_sub(COUNT_MAX));
+    if !is_exact {
+        group.sweeps.drain(..group.sweeps.len().saturating_sub(COUNT_MAX));
+    }
 }
 
 /// The part of a receipt that stays the same while its server writes on.
@@ -106,4 +113,25 @@ fn last_receipt(data: &pb::State, slot: u32) -> pb::Receipt {
     let own = receipts.filter(|(sweep, it)| it.group == group && sweep.slots.contains(&slot));
     let last = own.max_by_key(|(sweep, _)| sweep.number).map(|(_, receipt)| receipt.clone());
     last.unwrap_or(pb::Receipt { group, ..Default::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_misplaced_keys_a_snapshot_undoes_only_the_sweeps_after_it() {
+        let mut data = pb::State {
+            version: version::V6,
+            groups: [(1, pb::Group::default())].into(),
+            slots: vec![pb::Slot { group: 2, swept_at: vec![1], ..Default::default() }; 100],
+            requests_seen: Some(pb::RequestsSeen {
+                may_have_misplaced: true,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        (0..100).for_each(|slot| record(&mut data, 1, u64::from(slot) + 1, &[slot]));
+        assert!(undone(&data, 1, 10).map(|(slot, _)| slot).eq(10..100));
+    }
 }

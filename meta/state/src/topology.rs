@@ -26,6 +26,8 @@ pub fn of(data: &pb::State) -> pb::Topology {
         slots[*number as usize] = slot(&pb::Slot::default(), &promoting, parked);
     }
     let mut groups: Vec<_> = data.groups.values().filter_map(|one| group(data, one)).collect();
+    let mut copies = crate::script_keys::copies(data);
+    groups.iter_mut().for_each(|group| group.copies = copies.remove(&group.id).unwrap_or_default());
     if let Some(pairing) = data.pairing.as_ref().filter(|_| pairing::is_standby(data)) {
         groups = groups.into_iter().map(|group| of_standby(pairing, group)).collect();
         let is_changing = pairing::is_changing(data);
@@ -96,6 +98,7 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
         stranded: group.stranded,
         own_replicas: own_replicas::of(data, group).filter(|_| write_acks > 0),
         failing_over: data.version >= version::V5 && promotion::parks(group) && is_failover,
+        copies: Vec::new(),
     })
 }
 

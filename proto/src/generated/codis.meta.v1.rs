@@ -833,6 +833,8 @@ pub struct PlacementChange {
     /// See ScriptKeysRefuse. Since cluster version 6.
     #[prost(bool, tag = "6")]
     pub refuses_script_keys: bool,
+    #[prost(bool, tag = "7")]
+    pub guards_copies: bool,
     #[prost(oneof = "placement_change::Phase", tags = "3, 4, 5")]
     pub phase: ::core::option::Option<placement_change::Phase>,
 }
@@ -926,6 +928,8 @@ pub struct SlotAction {
     /// See ScriptKeysRefuse. Since cluster version 6.
     #[prost(bool, tag = "8")]
     pub refuses_script_keys: bool,
+    #[prost(bool, tag = "9")]
+    pub guards_copies: bool,
     #[prost(oneof = "slot_action::Phase", tags = "4, 5, 6, 7")]
     pub phase: ::core::option::Option<slot_action::Phase>,
 }
@@ -1466,6 +1470,21 @@ pub struct TopologyGroup {
     /// Set from cluster version 5 on.
     #[prost(bool, tag = "13")]
     pub failing_over: bool,
+    /// Keys that scripts must not use on this group, also if `script_keys` only reports. Since cluster
+    /// version 6.
+    #[prost(message, repeated, tag = "14")]
+    pub copies: ::prost::alloc::vec::Vec<Copies>,
+}
+/// Where a group may have copies of other groups' keys. A move overwrites or deletes these.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Copies {
+    #[prost(uint32, repeated, tag = "1")]
+    pub slots: ::prost::alloc::vec::Vec<u32>,
+    /// Whether `rules` put the keys into these slots, and not the rules in force.
+    #[prost(bool, tag = "2")]
+    pub has_rules: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub rules: ::prost::alloc::vec::Vec<PlacementRule>,
 }
 /// The replicas of a group that a failover would ask for their data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1842,6 +1861,9 @@ pub struct ScriptKeysRefuse {
     /// The slots that move; none for a change of placement rules.
     #[prost(uint32, repeated, tag = "1")]
     pub slots: ::prost::alloc::vec::Vec<u32>,
+    /// It has found none, and is about to copy. Proxies refuse only the keys that it will write.
+    #[prost(bool, tag = "2")]
+    pub only_copies: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProductCreate {

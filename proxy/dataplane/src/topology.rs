@@ -14,6 +14,7 @@ use codis_state::placement::Placement;
 
 use crate::slots::SLOT_COUNT;
 use crate::users::CentralUsers;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Where a server listens: `host:port`, an IPv6 `[addr]:port`, or the path of a unix socket
@@ -159,6 +160,8 @@ pub struct Slot {
 /// Which group serves which slot, at one epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topology {
+    /// Where groups have copies that scripts must not use, by their numbers, as the checks read it.
+    pub copies: BTreeMap<u32, Vec<u8>>,
     /// Increases by one with every change; 0 is the empty topology that a proxy starts with.
     pub epoch: u64,
     /// Every group that a slot refers to.
@@ -186,6 +189,7 @@ impl Topology {
             slots: vec![slot; SLOT_COUNT],
             placement: Arc::default(),
             is_v1: false,
+            copies: Default::default(),
             rules: Rules::default(),
             users: CentralUsers::unknown(),
         }

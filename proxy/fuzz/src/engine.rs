@@ -510,6 +510,7 @@ impl Driver {
             groups,
             placement: Arc::default(),
             is_v1: false,
+            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         }));

@@ -95,6 +95,42 @@ fn no_acknowledged_write_is_lost_by(command: &str) {
 }
 
 #[test]
+fn a_reported_script_cannot_write_among_the_old_copies_of_a_slot() {
+    let key = key_on(1, "shop");
+    let slot = codis_conventions::slots::slot(key.as_bytes());
+    copies_are_guarded(&key, &format!("slots migrate --beg {slot} --end {slot} --gid 2"));
+}
+
+#[test]
+fn a_reported_script_cannot_write_among_the_old_copies_of_a_rule() {
+    let (key, tag) = (key_on(1, "shop"), key_on(2, "tag"));
+    copies_are_guarded(&key, &format!("placement add --keys shop:* --tag {tag} --detach"));
+}
+
+/// `command` moves `key` from group 1 to group 2, while a script on group 1 increments it.
+fn copies_are_guarded(key: &str, command: &str) {
+    let bed = Bed::start(1);
+    bed.admin.run("config set script_keys=report");
+    let (mut client, mut source) = (bed.proxies[0].client(), bed.servers[0][0].client());
+    let (home, other) = (key_on(1, "home"), key_on(2, "other"));
+    let script = "redis.call('get', ARGV[1]) return redis.call('incr', ARGV[2])";
+    let mut incr = |key: &str| client.call(&["EVAL", script, "1", &home, &other, key]);
+    eventually("it is only reported", || incr(key) == Value::Integer(1));
+    assert_eq!(source.run("ACL SETUSER default -unlink"), Value::ok());
+    bed.admin.run(command);
+    let mut count = 1;
+    eventually("the copy is refused", || {
+        let reply = incr(key);
+        count += i64::from(!is_refused(&reply));
+        is_refused(&reply)
+    });
+    assert_eq!(incr(&other), Value::Integer(1), "other keys are only reported");
+    assert_eq!(bed.proxies[0].client().call(&["GET", key]), Value::bulk(count.to_string()));
+    source.run("ACL SETUSER default +unlink");
+    eventually("the sweep ends the refusal", || incr(key) == Value::Integer(1));
+}
+
+#[test]
 fn a_rule_waits_while_a_misplaced_key_exists_on_its_owner_too() {
     let bed = Bed::start(1);
     bed.admin.run("config set script_keys=off");

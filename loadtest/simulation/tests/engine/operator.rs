@@ -101,6 +101,7 @@ impl Operator {
             groups,
             placement: Arc::default(),
             is_v1: false,
+            copies: Default::default(),
             users: self.users.clone(),
             rules: Default::default(),
         })

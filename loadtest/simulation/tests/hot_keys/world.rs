@@ -224,6 +224,7 @@ impl World {
             slots: (0..SLOT_COUNT).map(initial).collect(),
             placement: Arc::default(),
             is_v1: false,
+            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         };

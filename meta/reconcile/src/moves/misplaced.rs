@@ -12,7 +12,7 @@ use codis_client::{Connection, Net, Value};
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
-use codis_state::script_keys::may_have_misplaced;
+use codis_state::script_keys::{guards_copies, may_have_misplaced};
 use codis_state::version::V6;
 use codis_state::{identity, sweeps};
 use pb::command::Change;
@@ -303,11 +303,37 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// moved; without slots, until the rules have changed. A script would miss the keys that leave
     /// its server, and write them again.
     pub(super) async fn refuse_script_keys(&self, slots: Vec<u32>) -> Result<(), Trouble> {
-        let (began, change) = (self.net.now(), pb::ScriptKeysRefuse { slots });
+        self.tell_proxies(pb::ScriptKeysRefuse { slots, only_copies: false }, None).await
+    }
+
+    /// Keeps scripts away from the places of copies: those of some slots on their target, or else
+    /// those of the next rules. Returns whether scripts could write there until now.
+    pub(super) async fn guard_copies(&self, to: Option<(u32, Vec<u32>)>) -> Result<bool, Trouble> {
+        let (target, slots) = to.unzip();
+        let is_needed = move |state: &pb::State| {
+            let groups = groups_with_slots(state);
+            guards_copies(state) && target.map_or(groups.len() > 1, |it| groups.contains(&it))
+        };
+        if slots.as_ref().is_some_and(Vec::is_empty) || !self.member.read_stale(is_needed).await? {
+            return Ok(false);
+        }
+        let change = pb::ScriptKeysRefuse { slots: slots.unwrap_or_default(), only_copies: true };
+        self.tell_proxies(change, target).await.map(|()| true)
+    }
+
+    /// Returns when no earlier call of a script can run any more, on one group or on all.
+    async fn tell_proxies(
+        &self,
+        change: pb::ScriptKeysRefuse,
+        group: Option<u32>,
+    ) -> Result<(), Trouble> {
+        let began = self.net.now();
         let outcome = self.member.step(Change::ScriptKeysRefuse(change), 0).await?;
         let epoch = outcome.map_err(|_| Trouble::Stale)?.epoch;
-        let barrier =
-            move |state: &pb::State| Some(Barrier::of(state, epoch, &groups_with_slots(state)));
+        let barrier = move |state: &pb::State| {
+            let groups = group.map_or_else(|| groups_with_slots(state), |it| [it].into());
+            Some(Barrier::of(state, epoch, &groups))
+        };
         self.close(began, barrier).await
     }
 

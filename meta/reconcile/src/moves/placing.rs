@@ -128,6 +128,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 
     async fn try_to_place(&self, placing: &Placing, moment: &Moment) -> Result<(), Trouble> {
         self.clear_destinations(placing, moment).await?;
+        if !placing.copying && self.guard_copies(None).await? {
+            self.clear_destinations(placing, moment).await?;
+        }
         // Slots may have moved since the plan was made. After the next step they no longer do.
         let holds = async || {
             let newest = self.member.read_linearizable(Placing::of).await?;

@@ -104,9 +104,12 @@ fn raising_the_version_changes_no_route_and_no_setting() {
                     (rules.checks_functions, expected.epoch) = (true, expected.epoch + 1);
                     rules.compatibility = before.version();
                 }
+                for (group, after) in expected.groups.iter_mut().zip(&after.topology().groups) {
+                    group.copies.clone_from(&after.copies);
+                }
                 return assert_eq!(*after.topology(), expected);
             }
-            // The only news for proxies are the rules, run ids and failovers. One epoch begins.
+            // Proxies only learn of rules, run ids, failovers and copies. One epoch begins.
             let report = pb::ScriptKeys::Report.into();
             let rules = (!before.topology().groups.is_empty())
                 .then(|| after.topology().rules.unwrap_or_default())
@@ -115,6 +118,7 @@ fn raising_the_version_changes_no_route_and_no_setting() {
             let mut groups = before.topology().groups.clone();
             for (group, after) in groups.iter_mut().zip(&after.topology().groups) {
                 group.failing_over = after.failing_over;
+                group.copies.clone_from(&after.copies);
                 group.run_id.clone_from(&before.data().groups[&group.id].servers[0].run_id);
             }
             assert_eq!(

@@ -157,6 +157,7 @@ impl Driver {
             slots: slots.collect(),
             placement: Arc::new(Placement::of(&rules).unwrap_or_default()),
             is_v1: false,
+            copies: Default::default(),
             users: if is_limited { limited_default() } else { CentralUsers::default() },
             rules: Default::default(),
         }));

@@ -154,6 +154,7 @@ fn one_group(epoch: u64, master: &str, replicas: &[&str]) -> Arc<Topology> {
         slots: vec![slot; SLOT_COUNT],
         placement: Arc::default(),
         is_v1: false,
+        copies: Default::default(),
         users: Default::default(),
         rules: Default::default(),
     })

@@ -26,6 +26,7 @@ local function __codis_refusal(name, kind, other)
     slots, rest = __codis_context:sub(slots, slots + 127), __codis_context:sub(slots + 128)
     state = { mode = mode, database = database, slots = slots, rest = rest, known = {} }
     for i = 1, #__codis_keys do state.known[__codis_keys[i]] = true end
+    state.copies = mode == '?' and __codis_context:match('^%Z*%z(%[%Z*)') or nil
     __codis_state = state
   end
   if type(name) == 'number' then
@@ -38,7 +39,7 @@ local function __codis_refusal(name, kind, other)
     state.database, state.known, __codis_context = name, {}, '^[^%s%S]'
     return
   end
-  if state.note and (state.mode == '?' or state.mode == '~') then
+  if state.note and not state.copies and (state.mode == '?' or state.mode == '~') then
     -- A watched call goes on to look for a name that a rule for the noted one would not cover.
     local space = state.space
     if not space or (not kind or kind == 'channel') and name:sub(1, #space) == space
@@ -105,6 +106,21 @@ local function __codis_refusal(name, kind, other)
     what = 'part of '
   end
 
+  -- A copy may be out of date, and a write to it would be lost. A key is one if it is "here" by the
+  -- slots and rules of a place, so each place acts as the state once.
+  if not state.mode then return true end
+  local is_copy = false
+  if state.copies and (not kind or kind == 'in') then
+    state.places = state.places or cjson.decode(state.copies)
+    for _, place in ipairs(state.places) do
+      place.slots, place.rules = place.slots or string.char(unpack(place[1])), place[2] or rules
+      __codis_state = place
+      is_copy = is_copy or not __codis_refusal(name, 'in', database)
+    end
+    __codis_state = state
+    if state.note and not is_copy then return end
+  end
+
   -- stray.rs reads this text.
   local function quoted(text)
     return '"' .. text:sub(1, 256):gsub('[^ !#-Z%[%]^-~]', function(byte)
@@ -128,7 +144,8 @@ local function __codis_refusal(name, kind, other)
     state.space = kind ~= 'list' and not name:find('{', 1, true) and space
     state.note = 'reported: ' .. text
   else
-    local is_refused = state.mode == '!' or state.mode == '+' and kind ~= 'list' and kind ~= 'all'
+    local is_refused = is_copy or state.mode == '!'
+      or state.mode == '+' and kind ~= 'list' and kind ~= 'all'
     state.note = state.note or is_refused and text or 'reported: ' .. text
     if is_refused then return text end
   end

@@ -257,6 +257,7 @@ mod tests {
             slots,
             placement: Arc::default(),
             is_v1: false,
+            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         }));

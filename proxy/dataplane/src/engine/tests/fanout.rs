@@ -24,6 +24,7 @@ impl Pair {
             slots: slots.collect(),
             placement: Arc::default(),
             is_v1: false,
+            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         }));

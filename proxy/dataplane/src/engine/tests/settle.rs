@@ -22,6 +22,7 @@ pub(super) fn groups(epoch: u64, masters: &[&str], slots: &[(&str, SlotState)]) 
         slots: vec![first; SLOT_COUNT],
         placement: Arc::default(),
         is_v1: false,
+        copies: Default::default(),
         users: Default::default(),
         rules: Default::default(),
     };

@@ -232,6 +232,7 @@ mod tests {
             slots: vec![Slot { state, locked: false }; SLOT_COUNT],
             placement: Arc::default(),
             is_v1: false,
+            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         }

@@ -260,7 +260,8 @@ impl Core {
             SlotBits::of(&slot.into_iter().collect())
         });
         let slots = own.as_ref().unwrap_or(&self.scripts.checks.home(topology, group).slots);
-        let context = Context { slots, refuses, database: call.database, key, neighbours };
+        let copies = topology.copies.get(&group).map(Vec::as_slice);
+        let context = Context { slots, copies, refuses, database: call.database, key, neighbours };
         write(&context, &topology.placement)
     }
 
