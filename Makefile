@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
 	bench-backup bench-standby bench-overload bench-write-acks bench-users bench-instructions soak fleet \
-	clients fuzz proto commands settings problems compatibility metrics interfaces behaviour package fixtures
+	audit clients fuzz proto commands settings problems compatibility metrics interfaces behaviour package fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -22,6 +22,9 @@ test-full: ## Run all tests at their full size, on all releases; a second run sk
 
 lint: ## Check formatting, links, Rust, JavaScript, Python, and shell scripts if shellcheck is installed
 	@scripts/lint.sh
+
+audit: ## Check the dependencies against the RustSec advisories, which it downloads
+	@scripts/audit.sh
 
 fmt: ## Format the code
 	cargo fmt --all

@@ -28,6 +28,7 @@ pub mod log;
 pub mod machine;
 pub mod member;
 pub mod message;
+mod nesting;
 pub mod node;
 pub mod proposal;
 pub mod store;

@@ -7,6 +7,7 @@ use protobuf::Message as _;
 use raft::eraftpb::Message;
 
 use super::proposal::{Change, Refusal};
+use crate::nesting;
 
 /// The version of the encoding. A member refuses other versions, so that the encoding can change.
 const VERSION: u8 = 1;
@@ -360,11 +361,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn raft(&mut self) -> Result<Message, DecodeError> {
-        let mut message = Message::default();
-        message
-            .merge_from_bytes(self.sized()?)
-            .map_err(|_| DecodeError::Unknown("field in a Raft message"))?;
-        Ok(message)
+        nesting::decode::<nesting::OfMessage, _>(self.sized()?)
+            .ok_or(DecodeError::Unknown("field in a Raft message"))
     }
 
     fn proposal(&mut self) -> Result<ProposalId, DecodeError> {

@@ -4,13 +4,13 @@
 //! it can be promoted. A proposal may contain several changes, so that a member can be replaced in
 //! one step. Raft then enters a joint configuration, and leaves it by itself.
 
-use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
 use super::super::message::{DecodeError, Decoder, Encoder};
 use super::super::proposal::{Change, Refusal};
 use super::image::Addresses;
 use super::outcome::Progress;
+use crate::nesting;
 
 /// The maximum number of members of a group, and of changes in one proposal.
 const MEMBERS_MAX: usize = 64;
@@ -151,8 +151,8 @@ fn conf_change(changes: &[Change]) -> ConfChangeV2 {
 ///
 /// It is not a change that [`judge`] creates.
 pub(super) fn read(data: &[u8]) -> Result<(ConfChangeV2, Addresses), String> {
-    let mut change = ConfChangeV2::default();
-    change.merge_from_bytes(data).map_err(|error| error.to_string())?;
+    let change =
+        nesting::decode::<nesting::OfConfChange, ConfChangeV2>(data).ok_or("it is damaged")?;
     if change.changes.len() > MEMBERS_MAX || change.changes.iter().any(|one| one.node_id == 0) {
         return Err("it names too many members, or one without an id".to_owned());
     }
@@ -208,6 +208,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use protobuf::Message as _;
 
     /// Checks changes in a group with voters 1, 2 and 3 and learner 4, led by 1. The members in
     /// `down` do not answer.
