@@ -471,3 +471,16 @@ tests:
         exp_samples:
           - {labels: '{alertname="CodisBackupLags"}', value: 1}
           - {labels: '{alertname="CodisBackupOverdue"}', value: 1}
+  - name: CodisCertificateExpires
+    interval: 30s
+    input_series:
+      - *member
+      - *proxy
+      - {series: 'codis_certificate_expiry_timestamp_seconds{instance="m1",setting="tls_ca"}', values: '1209900+0x70'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="CodisCertificateExpires"}', value: 1}

@@ -336,6 +336,16 @@ groups:
           description: Somebody guesses them, or a program has an old one. The proxy's log names the addresses.
           runbook_url: docs/operating/security.md#passwords
 
+      - alert: CodisCertificateExpires
+        expr: codis_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The certificate in {{ $labels.setting }} of {{ $labels.instance }} expires within 14 days
+          description: Renew its file, which is then read again. Lower the 14 days for short-lived certificates.
+          runbook_url: docs/operating/security.md#renewing-certificates
+
       - alert: CodisLogLinesLost
         expr: increase(codis_log_lines_lost_total[10m]) > 0
         labels:

@@ -197,7 +197,11 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
     ("client|setinfo", "ClientSetInfo", "as in Redis 7.2, whatever the servers' version"),
     ("client|info", "ClientInfo", "the connection to the proxy"),
     ("client|list", "ClientList", "the clients of this proxy, on all shards"),
-    ("client|kill", "ClientKill", "the clients of this proxy, on all shards"),
+    (
+        "client|kill",
+        "ClientKill",
+        "the clients of this proxy; with USER, those of all proxies if the product has users",
+    ),
     (
         "client|no-evict",
         "ClientNoEvict",

@@ -10,7 +10,7 @@ use codis_dataplane::config::ProxyConfig;
 use codis_dataplane::topology::Topology;
 use codis_member::config::MetaConfig;
 use codis_service::address::host_port;
-use codis_service::tls::Trust;
+use codis_service::tls::{Reloaded, Trust};
 use std::path::Path;
 use std::sync::Arc;
 use tracing::{info, warn};
@@ -120,7 +120,7 @@ fn loopback(listen: &str) -> Option<String> {
 }
 
 /// The CA to check members by: the proxy's own setting, else that of the embedded member.
-fn tls_ca(config: &ProxyConfig) -> Result<Option<Trust>, String> {
+fn tls_ca(config: &ProxyConfig) -> Result<Option<Reloaded<Trust>>, String> {
     let inside = config.meta_config();
     let of_member = inside.as_ref().map_or("", |member| member.tls_ca.as_str());
     let (key, path) = match config.meta_tls_ca.as_str() {
@@ -136,7 +136,7 @@ fn tls_ca(config: &ProxyConfig) -> Result<Option<Trust>, String> {
             Ok(None)
         };
     }
-    Trust::load(key, path.as_ref()).map(Some).map_err(|error| error.to_string())
+    Reloaded::trust(key, path.as_ref()).map(Some).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

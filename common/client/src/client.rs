@@ -42,12 +42,24 @@ pub struct Client {
     socket: Socket,
     /// Replies may still arrive.
     is_awaited: bool,
+    user: String,
 }
 
 impl Client {
     /// Uses a connection that has logged in.
     pub fn new(socket: Socket) -> Self {
-        Self { socket, is_awaited: false }
+        Self { socket, is_awaited: false, user: String::new() }
+    }
+
+    /// Records the user as which it has logged in.
+    #[must_use]
+    pub fn of_user(self, user: &str) -> Self {
+        Self { user: user.to_owned(), ..self }
+    }
+
+    /// That user; empty for the default one.
+    pub fn user(&self) -> &str {
+        &self.user
     }
 
     /// Whether it can be used: nobody has stopped waiting for a reply.

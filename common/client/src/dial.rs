@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_service::names::Names;
-use codis_service::tls::{Dialing, ServerTls, TlsError, TlsKeys, Written, explain, written};
-use parking_lot::Mutex;
+use codis_service::tls::{Dialing, Reloaded, ServerTls, TlsError, TlsKeys, Validity, explain};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
@@ -19,20 +18,14 @@ use crate::socket::{Socket, within};
 pub struct Dialer {
     tls: Tls,
     names: Arc<Names>,
+    user: Arc<str>,
     began: Instant,
 }
 
 #[derive(Debug, Clone)]
 enum Tls {
     Fixed(Option<Dialing>),
-    Reloaded(Arc<Encrypting>),
-}
-
-/// Certificates, which are read again when their files change.
-#[derive(Debug)]
-struct Encrypting {
-    settings: TlsSettings,
-    newest: Mutex<(Written, Dialing)>,
+    Reloaded(Reloaded<Dialing>),
 }
 
 /// The settings `backend_tls_*`. [`ServerTls`] explains them.
@@ -55,30 +48,6 @@ impl TlsSettings {
         let Self { ca, certificate, key, check_name, name } = self;
         ServerTls { ca, certificate, key, check_name: *check_name, name, keys: TlsKeys::BACKEND }
     }
-
-    fn written(&self) -> Written {
-        written(&self.borrowed().files())
-    }
-}
-
-impl Encrypting {
-    fn newest(&self) -> Dialing {
-        let mut newest = self.newest.lock();
-        let now = self.settings.written();
-        if newest.0 != now {
-            newest.0 = now;
-            match Dialing::load(&self.settings.borrowed()) {
-                Ok(dialing) => newest.1 = dialing,
-                Err(error) => {
-                    tracing::error!(
-                        "cannot reload the certificates for servers, the old ones stay in use: \
-                         {error}"
-                    );
-                }
-            }
-        }
-        newest.1.clone()
-    }
 }
 
 impl Default for Dialer {
@@ -91,7 +60,12 @@ impl Dialer {
     /// Uses TLS if there are certificates.
     #[must_use]
     pub fn new(certificates: Option<Dialing>) -> Self {
-        Self { tls: Tls::Fixed(certificates), names: Arc::default(), began: Instant::now() }
+        Self {
+            tls: Tls::Fixed(certificates),
+            names: Arc::default(),
+            user: Arc::default(),
+            began: Instant::now(),
+        }
     }
 
     /// The same, with another resolver.
@@ -111,11 +85,24 @@ impl Dialer {
     /// # Errors
     /// A file named in the settings cannot be used.
     pub fn with_tls(settings: TlsSettings) -> Result<Self, TlsError> {
-        let newest = Mutex::new((settings.written(), Dialing::load(&settings.borrowed())?));
-        Ok(Self {
-            tls: Tls::Reloaded(Arc::new(Encrypting { settings, newest })),
-            ..Self::default()
-        })
+        let files = settings.borrowed().files().map(|(setting, file)| (setting, file.to_owned()));
+        let newest = Reloaded::new(&files, move || Dialing::load(&settings.borrowed()))?;
+        Ok(Self { tls: Tls::Reloaded(newest), ..Self::default() })
+    }
+
+    /// When the certificates from those files are valid.
+    #[must_use]
+    pub fn certificates(&self) -> Vec<Validity> {
+        match &self.tls {
+            Tls::Fixed(_) => Vec::new(),
+            Tls::Reloaded(files) => files.certificates(),
+        }
+    }
+
+    /// The same, with this [user](Net::user).
+    #[must_use]
+    pub fn with_user(self, user: &str) -> Self {
+        Self { user: user.into(), ..self }
     }
 }
 
@@ -128,6 +115,10 @@ impl Net for Dialer {
             Tls::Reloaded(files) => Some(files.newest()),
         };
         within(Some(timeout), open(address, &self.names, certificates.as_ref())).await
+    }
+
+    fn user(&self) -> &str {
+        &self.user
     }
 
     async fn sleep(&self, length: Duration) {

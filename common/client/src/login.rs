@@ -13,7 +13,7 @@ use crate::value::{Request, Value, request};
 /// The credentials for a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Login {
-    /// The user name; `None` for `default`.
+    /// The user name; `None` for [`Net::user`].
     pub user: Option<String>,
     /// The password; `None` if the server has none.
     pub password: Option<String>,
@@ -72,8 +72,10 @@ pub async fn connect_and_ask<N: Net>(
         io::ErrorKind::TimedOut => ConnectError::Timeout,
         _ => ConnectError::Lost(error),
     })?;
-    let auth = login.password.as_deref().map(|password| {
-        let words = ["AUTH"].into_iter().chain(login.user.as_deref()).chain([password]);
+    let of_net = Some(net.user()).filter(|user| !user.is_empty());
+    // A user with `nopass` takes any password.
+    let auth = login.password.as_deref().or(of_net.map(|_| "")).map(|password| {
+        let words = ["AUTH"].into_iter().chain(login.user.as_deref().or(of_net)).chain([password]);
         request(&Vec::from_iter(words))
     });
     let (has_auth, all) = (auth.is_some(), Vec::from_iter(auth.into_iter().chain(requests)));

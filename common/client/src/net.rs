@@ -17,6 +17,11 @@ pub trait Net: Send + Sync {
         timeout: Duration,
     ) -> impl Future<Output = io::Result<Self::Connection>> + Send;
 
+    /// The user of a login that names none; empty for the default user.
+    fn user(&self) -> &str {
+        ""
+    }
+
     /// Waits.
     fn sleep(&self, length: Duration) -> impl Future<Output = ()> + Send;
 

@@ -67,6 +67,19 @@ impl Configuration for MetaConfig {
     }
 }
 
+/// What is wrong with the name of the user on servers. The leader deletes users with its own names.
+#[must_use]
+pub fn check_backend_user(name: &str) -> Option<Fault> {
+    let is_ours =
+        name == "codis-replica" || name.starts_with("codis:") || name.starts_with("__codis");
+    (is_ours || !name.bytes().all(|byte| byte.is_ascii_graphic())).then(|| {
+        Fault::new(
+            "backend_user",
+            "is reserved, or is not one word; choose a name such as \"codis\"",
+        )
+    })
+}
+
 fn names(config: &MetaConfig, found: &mut Vec<Fault>) {
     if let Err(refusal) = codis_state::check_name("product's name", &config.product_name) {
         found.push(Fault::new("product_name", refusal.message));
@@ -75,6 +88,7 @@ fn names(config: &MetaConfig, found: &mut Vec<Fault>) {
         let what = "has a control character, which no call can carry; choose another password";
         found.push(Fault::new("product_auth", what));
     }
+    found.extend(check_backend_user(&config.backend_user));
     let others = [
         ("product_auth_also", &config.product_auth_also),
         ("viewer_auth", &config.viewer_auth),

@@ -15,7 +15,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use check::{Times, fits_header};
+pub use check::{Times, check_backend_user, fits_header};
 pub use codis_service::config::{
     ConfigError, Configuration, Key, Period, Secret, Table, load, parse, to_json,
 };

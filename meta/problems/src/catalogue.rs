@@ -1168,6 +1168,17 @@ table! { (Severity, Effect, Remedy);
     BackupLostProxies {} Note None ListProxies
         "every proxy is listed as lost until it registers again"
         "每个代理在重新注册之前都会显示为失去连接";
+    BackupAdmitsUsers { users } Note None None
+        "the backup lets these users in, with the rules of its time: {users}. Unless a proxy's topology is newer, \
+         repeat what has been revoked since, with `codis-admin user`"
+        "该备份按当时的规则允许这些用户登录：{users}。除非代理的拓扑更新，否则请用 `codis-admin user` \
+         重新撤销此后已撤销的权限";
+    CertificateExpires { setting, holders, time } Risk None None
+        "the certificate in {setting} of {holders} expires at {time}: renew its file, which is then read again"
+        "{holders} 的 {setting} 中的证书将于 {time} 过期：请更新其文件，文件随后会被重新读取";
+    CertificateExpired { setting, holders, time } Risk Errors None
+        "the certificate in {setting} of {holders} has expired at {time}: renew its file, which is then read again"
+        "{holders} 的 {setting} 中的证书已于 {time} 过期：请更新其文件，文件随后会被重新读取";
     UsersNeedPassword { users } Outage Errors None
         "no password of these users works, because backups hold none: {users}. Start a proxy that had them, or \
          give each a new one with `codis-admin user set`"

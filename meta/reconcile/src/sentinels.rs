@@ -269,8 +269,14 @@ async fn round<M: Member>(
         };
         for (address, answer) in wanted.sentinels.iter().zip(&answers) {
             let Ok(watched) = answer else { continue };
-            let told =
-                configure(sentinels, (address, watched), wanted, (group, master), password).await;
+            let told = configure(
+                sentinels,
+                (address, watched),
+                wanted,
+                (group, master),
+                (context.servers.user(), password),
+            )
+            .await;
             if let (Err(why), Some(shown)) = (told, shown.get_mut(address)) {
                 shown.trouble = why.to_string();
             }
@@ -344,7 +350,7 @@ async fn configure(
     (sentinel, watched): (&str, &BTreeMap<String, Watched>),
     wanted: &Wanted,
     (group, master): (&WatchedGroup, SocketAddr),
-    password: &str,
+    (user, password): (&str, &str),
 ) -> Result<(), Reason> {
     let name = wanted.name(group);
     let mut options = wanted.options.clone();
@@ -371,14 +377,15 @@ async fn configure(
             let (port, quorum) = (port.to_string(), quorum.to_string());
             let watch = ["SENTINEL", "MONITOR", &name, &ip, &port, &quorum];
             command(sentinels, sentinel, "SENTINEL MONITOR", &watch).await?;
-            options.insert(0, ("auth-pass", password.to_owned()));
+            options
+                .splice(0..0, [("auth-user", user.to_owned()), ("auth-pass", password.to_owned())]);
             options.retain(|(_, value)| !value.is_empty());
         }
     }
     for (option, value) in options {
         let set = ["SENTINEL", "SET", &name, option, &value];
         if let Err(error) = command(sentinels, sentinel, "SENTINEL SET", &set).await {
-            if option == "auth-pass" {
+            if option.starts_with("auth-") {
                 // Sentinels do not report whether a password is set, so start over.
                 remove(sentinels, sentinel, &name).await?;
             }

@@ -32,7 +32,7 @@ use std::time::Duration;
 use codis_backup::capture::Product;
 use codis_proto::link::v1::Scripts;
 use codis_raft::node::Node;
-use codis_service::tls::Identity;
+use codis_service::tls::{Identity, Reloaded};
 use codis_state::{pairing, scripts};
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
@@ -67,7 +67,7 @@ pub struct PortSettings {
     /// The host that the servers connect to.
     pub host: String,
     /// The certificate for servers with `tls-replication yes`.
-    pub identity: Option<Identity>,
+    pub identity: Option<Reloaded<Identity>>,
 }
 
 /// What a member brings to [`Standby::new`].

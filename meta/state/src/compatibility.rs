@@ -155,6 +155,11 @@ rows! {
         "a product with one group"
         "functions are not watched, and `placement suggest` shows only failed requests"
         "functions get checks, and `placement suggest` shows what a second group would break";
+    /// Whether a certificate near its end can be a warning.
+    warns_of_certificates: bool = false, since V6 true,
+        "a certificate that expires soon"
+        "it is a note in `status`"
+        "it fails `status --check`";
 }
 
 /// The chart's hooks read the setting themselves, so this row has no value.

@@ -10,7 +10,7 @@ pub struct HelloRequest {
     #[prost(fixed64, tag = "3")]
     pub group: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HelloReply {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -37,6 +37,9 @@ pub struct HelloReply {
     /// The highest cluster version that this member supports; 0 before version 3.
     #[prost(uint32, tag = "9")]
     pub version_max: u32,
+    /// Those that it uses for new connections. Since release 0.6.
+    #[prost(message, repeated, tag = "10")]
+    pub certificates: ::prost::alloc::vec::Vec<super::super::link::v1::Certificate>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Packet {

@@ -372,6 +372,8 @@ pub enum ControlMessage {
 /// A client's request that needs every shard.
 #[derive(Debug)]
 pub struct Ask {
+    /// The name of the client's user.
+    pub user: String,
     /// The shard that asks.
     pub shard: usize,
     /// See [`ShardMessage::Answer`].

@@ -7,23 +7,16 @@ use crate::config::ProxyConfig;
 use crate::net::greeting::{CHEAP_GROUPS, Serving};
 use codis_service::pem;
 use codis_service::tls::{
-    Dialing, ServerTls, TlsError, TlsKeys, Trust, Written, identity, provider,
+    Dialing, ServerTls, TlsError, TlsKeys, Trust, Validity, Written, identity, provider,
 };
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{ServerConfig, ServerConnection};
 use std::path::Path;
 use std::sync::Arc;
-use time::OffsetDateTime;
-use tracing::warn;
-use x509_cert::Certificate;
-use x509_cert::der::Decode;
-
-/// A certificate that expires within this time causes a warning, in seconds.
-const WARNING_S: i64 = 14 * 24 * 3600;
 
 /// The TLS settings of a proxy, where it uses TLS.
 #[derive(Debug, Clone, Default)]
@@ -70,15 +63,23 @@ pub fn dialing(config: &ProxyConfig) -> Result<Option<Dialing>, TlsError> {
 /// The contents of the configured files. If they change, the files should be read again.
 #[must_use]
 pub fn written(config: &ProxyConfig) -> Written {
-    let [ca, certificate, key] = of_servers(config).files();
-    codis_service::tls::written(&[
-        &config.proxy_tls_certificate,
-        &config.proxy_tls_key,
-        &config.proxy_tls_client_ca,
-        ca,
-        certificate,
-        key,
-    ])
+    codis_service::tls::written(&Vec::from_iter(files(config).into_iter().map(|(_, file)| file)))
+}
+
+/// When the certificates in those files are valid.
+#[must_use]
+pub fn certificates(config: &ProxyConfig) -> Vec<Validity> {
+    Validity::of(&files(config))
+}
+
+fn files(config: &ProxyConfig) -> Vec<(&'static str, &str)> {
+    let of_clients = config.serves_tls().then_some([
+        ("proxy_tls_certificate", &*config.proxy_tls_certificate),
+        ("proxy_tls_key", &*config.proxy_tls_key),
+        ("proxy_tls_client_ca", &*config.proxy_tls_client_ca),
+    ]);
+    let of_servers = config.backend_tls.then(|| of_servers(config).files());
+    of_clients.into_iter().chain(of_servers).flatten().collect()
 }
 
 /// Whether the certificate for clients is valid for a host name or an IP address.
@@ -102,20 +103,6 @@ fn of_servers(config: &ProxyConfig) -> ServerTls<'_> {
     }
 }
 
-/// Logs a warning if clients will soon refuse the certificate in `file`, or refuse it already.
-fn warn_of_end(chain: &[CertificateDer<'_>], file: &str) {
-    let first = chain.first().and_then(|der| Certificate::from_der(der).ok());
-    let Some(certificate) = first else { return };
-    let end = certificate.tbs_certificate().validity().not_after.to_date_time();
-    let end_s = end.unix_duration().as_secs() as i64;
-    let left_s = end_s - OffsetDateTime::now_utc().unix_timestamp();
-    if left_s <= 0 {
-        warn!("proxy_tls_certificate {file} expired on {end}: clients refuse it");
-    } else if left_s < WARNING_S {
-        warn!("proxy_tls_certificate {file} expires on {end}: renew it");
-    }
-}
-
 fn serving(config: &ProxyConfig) -> Result<Serving, TlsError> {
     const NAMES: (&str, &str) = ("proxy_tls_certificate", "proxy_tls_key");
     let unfit = |error: rustls::Error| TlsError::Pair {
@@ -125,7 +112,6 @@ fn serving(config: &ProxyConfig) -> Result<Serving, TlsError> {
     };
     let certificate = Path::new(&config.proxy_tls_certificate);
     let identity = identity((NAMES.0, certificate), (NAMES.1, Path::new(&config.proxy_tls_key)))?;
-    warn_of_end(&pem::certificates(NAMES.0, certificate)?, &config.proxy_tls_certificate);
     let verifier = client_verifier(config)?;
     // Session tickets spare a returning client half of the handshake. The ticket itself holds the
     // session, so shards share no state.

@@ -44,6 +44,8 @@ pub struct Rules {
     pub checks_functions: bool,
     /// A move collects misplaced keys, so no script may write any.
     pub collects_misplaced: bool,
+    /// All members and proxies can pass CLIENT KILL USER on.
+    pub kills_everywhere: bool,
     /// Whether clients may write.
     pub access: Access,
     /// The release whose defaults and meanings apply.

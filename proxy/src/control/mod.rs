@@ -452,8 +452,8 @@ impl QuestionTasks {
         self.aside.spawn(async move {
             // The semaphore is never closed. Even without a permit, the question would be answered.
             let _permit = permits.acquire().await;
-            let Ask { shard, session, client, sequence, question, args, protocol } = ask;
-            let reply = questions::answer(&state, question, &args, client, protocol).await;
+            let Ask { user, shard, session, client, sequence, question, args, protocol } = ask;
+            let reply = questions::answer(&state, question, &args, (client, &user), protocol).await;
             let reply = ShardMessage::Answer { session, sequence, reply };
             // An error means that the shard has ended, so no session is left to answer.
             let _ = state.shards.tell(shard, reply);

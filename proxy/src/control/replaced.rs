@@ -88,18 +88,22 @@ async fn find(address: &str, config: &ProxyConfig) -> Found {
 }
 
 async fn info_of(stream: TcpStream, address: &str, config: &ProxyConfig) -> Option<String> {
-    let password = config.product_auth.expose();
     let Some(tls) = codis_dataplane::tls::dialing(config).ok()? else {
-        return ask(stream, password).await;
+        return ask(stream, config).await;
     };
     let name = tls.name_of(address).ok()?;
-    ask(TlsConnector::from(tls.config).connect(name, stream).await.ok()?, password).await
+    ask(TlsConnector::from(tls.config).connect(name, stream).await.ok()?, config).await
 }
 
-async fn ask(mut stream: impl AsyncRead + AsyncWrite + Unpin, password: &str) -> Option<String> {
+async fn ask(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    config: &ProxyConfig,
+) -> Option<String> {
     let mut requests = Vec::new();
-    if !password.is_empty() {
-        write::request(&mut requests, &[b"AUTH", password.as_bytes()]);
+    match [&config.backend_user, config.product_auth.expose()].map(str::as_bytes) {
+        [[], []] => {}
+        [[], password] => write::request(&mut requests, &[b"AUTH", password]),
+        [user, password] => write::request(&mut requests, &[b"AUTH", user, password]),
     }
     write::request(&mut requests, &[b"INFO", b"replication"]);
     write::request(&mut requests, &[b"QUIT"]);

@@ -16,13 +16,13 @@ use crate::successor::Successor;
 use codis_dataplane::config::ProxyConfig;
 use codis_dataplane::messages::ShardMessage;
 use codis_dataplane::stats::ShardStats;
-use codis_dataplane::tls::Tls;
+use codis_dataplane::tls::{self, Tls};
 use codis_dataplane::topology::{SlotState, Topology};
 use codis_dataplane::users::Users;
 use codis_service::names::Names;
 use codis_service::process::Process;
 use codis_service::rounds::Rounds;
-use codis_service::tls::TlsError;
+use codis_service::tls::{TlsError, Validity};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,6 +39,8 @@ const FIRST_BYTE_WHILE_CLOSING: Duration = Duration::from_secs(1);
 
 /// Shared by all tasks of the control thread.
 pub(crate) struct State {
+    /// Those that the shards use.
+    certificates: Mutex<Vec<Validity>>,
     /// The mailboxes of the shards.
     pub(super) shards: Shards,
     /// The identity of this process.
@@ -125,6 +127,7 @@ impl State {
     ) -> Self {
         let started = facts.started_at;
         Self {
+            certificates: Mutex::new(tls::certificates(&config)),
             shards,
             facts,
             log,
@@ -189,6 +192,13 @@ impl State {
         self.topology.subscribe()
     }
 
+    /// When the certificates in use are valid.
+    pub(super) fn certificates(&self) -> Vec<Validity> {
+        let mut all = self.certificates.lock().clone();
+        all.extend(self.setter.iter().flat_map(link::Setter::certificates));
+        all
+    }
+
     /// The users that clients can log in as.
     pub(super) fn users(&self) -> Users {
         let (own, topology) = (self.config().users.clone(), self.topology());
@@ -210,6 +220,7 @@ impl State {
         let answer = change(&mut config)?;
         if config.uses_tls() {
             let tls = Arc::new(Tls::load(&config)?);
+            *self.certificates.lock() = tls::certificates(&config);
             self.shards.tell_all(|| ShardMessage::Tls(Arc::clone(&tls)));
         }
         if config != *self.config() {

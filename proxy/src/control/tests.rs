@@ -19,6 +19,7 @@ fn ask(shard: usize, sequence: u32, question: Question, request: &str) -> Contro
     let args = request.split(' ').map(|arg| arg.as_bytes().to_vec()).collect();
     let protocol = Protocol::Resp2;
     ControlMessage::Ask(Ask {
+        user: "default".into(),
         shard,
         session: session(),
         client: 1,

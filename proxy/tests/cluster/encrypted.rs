@@ -92,3 +92,35 @@ fn a_member_with_a_foreign_certificate_cannot_join() {
     group.members[1].restart();
     admin.run("group create --gid 4");
 }
+
+#[test]
+fn renewed_files_replace_certificates_and_the_ca_and_status_names_an_expired_one() {
+    let (old, new) = (Authority::new(), Authority::new());
+    let mut group = start_group(&old);
+    let Identity { certificate, key } = old.sign_until("proxy", 2001);
+    let options = ProxyOptions::following(Path::new(PROXY), &group.addresses())
+        .set(&format!("meta_tls_ca = {:?}", old.ca()))
+        .set(&format!("proxy_tls_addr = '127.0.0.1:{}'", codis_testbed::free_port()))
+        .set(&format!("proxy_tls_certificate = {certificate:?}\nproxy_tls_key = {key:?}"));
+    let proxy = Proxy::start(&options.shards(1));
+    let status = |admin: &Admin| admin.try_run("status").out;
+    let admin = operator_of(&old, &group);
+    eventually("it is named", || status(&admin).contains("has expired at 2001-01-01"));
+    let sample = "expiry_timestamp_seconds{setting=\"proxy_tls_certificate\"} 978307200";
+    assert!(proxy.admin("/metrics").body.contains(sample));
+
+    let names = ["member0", "member1", "member2", "proxy"];
+    let files = names.map(|name| new.sign(name)).map(|it| [it.certificate, it.key]);
+    for file in files.into_iter().flatten().chain([new.ca()]) {
+        let name = file.file_name().expect("it has a name");
+        std::fs::copy(&file, old.ca().with_file_name(name)).expect("it is copied");
+    }
+    // The others make new connections to it, and it to them.
+    group.members[0].restart();
+    group.members[1].kill();
+    admin.run("group create --gid 1");
+    eventually("the proxy has reported", || {
+        let said = status(&admin);
+        said.contains("online") && !said.contains("certificate")
+    });
+}

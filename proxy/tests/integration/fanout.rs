@@ -568,7 +568,7 @@ fn admin_commands_for_servers_can_be_allowed() {
     let server =
         || Redis::start_with(RedisOptions { args: debug.clone(), ..RedisOptions::default() });
     let cluster = Cluster::over(vec![server(), server()], |options| {
-        options.set("backend_admin_commands = true")
+        options.set("backend_admin_commands = true").set(crate::users::OPERATOR)
     });
     let mut client = cluster.client();
     let address = cluster.backends[1].address();
@@ -582,7 +582,7 @@ fn admin_commands_for_servers_can_be_allowed() {
     client.call(&["SET", &key, "v"]);
     assert!(client.call(&["DEBUG", "OBJECT", &key]).text().starts_with("Value at:"));
     assert_eq!(client.run("DEBUG SLEEP 0"), Value::ok());
-    assert_eq!(client.run("CONFIG SET backend_admin_commands no"), Value::ok());
+    crate::users::set_as_operator(&mut client, "backend_admin_commands", "no");
     assert!(client.run("DEBUG SLEEP 0").error().is_some());
 }
 

@@ -1,6 +1,7 @@
 //! The cluster port, the Sentinel port and the PROXY protocol of a proxy without a metadata group.
 
 use crate::cluster::Cluster;
+use crate::users::{OPERATOR, set_as_operator};
 use codis_testbed::{
     Client, ProxyOptions, Redis, RedisOptions, Value, eventually, free_port, sized,
 };
@@ -9,7 +10,7 @@ use codis_testbed::{
 fn with_port(key: &str, settings: &str) -> (Cluster, u16) {
     let port = free_port();
     let listens = format!("{key} = \"127.0.0.1:{port}\"");
-    (Cluster::with(|options| options.set(&listens).set(settings)), port)
+    (Cluster::with(|options| options.set(&listens).set(settings).set(OPERATOR)), port)
 }
 
 fn connect(port: u16) -> Client {
@@ -117,7 +118,7 @@ fn the_sentinel_port_names_the_proxy_and_serves_no_data() {
     // Neither a login nor a change of the users opens it.
     assert_eq!(client.run("AUTH default any"), Value::ok());
     for password in ["x", ""] {
-        assert_eq!(data.call(&["CONFIG", "SET", "session_auth", password]), Value::ok());
+        set_as_operator(&mut data, "session_auth", password);
     }
     for line in ["GET a", "MULTI", "RESET", "CONFIG GET *", "SLOTSRESTORE a 0 b"] {
         assert!(error(&mut client, line).starts_with("ERR unknown command"), "{line}");
@@ -140,7 +141,7 @@ fn the_password_of_the_sentinel_port_opens_only_that_port() {
     assert!(error(&mut client, "SENTINEL MASTERS").starts_with("ERR Can't execute 'sentinel'"));
     assert_eq!(texts(&client.run("UNSUBSCRIBE")), ["unsubscribe", "+sdown", "0"]);
     assert_eq!(client.run("SENTINEL MASTERS").items().len(), 1);
-    assert_eq!(cluster.client().run("CONFIG SET session_auth data"), Value::ok());
+    set_as_operator(&mut cluster.client(), "session_auth", "data");
     assert_eq!(connect(port).run("AUTH data"), Value::ok());
     assert!(error(&mut cluster.client(), "AUTH watch").starts_with("WRONGPASS"));
 }

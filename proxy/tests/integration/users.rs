@@ -139,6 +139,16 @@ fn the_default_user_can_be_restricted_and_has_session_auth_for_a_password() {
     assert!(refused.error().is_some_and(|text| text.starts_with("NOPERM")), "{refused:?}");
 }
 
+/// The setting for [`set_as_operator`].
+pub const OPERATOR: &str = "users = [{ name = 'ops', passwords = \
+    ['2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b'], commands = '+@all \
+    +acl|setuser' }]";
+
+pub fn set_as_operator(client: &mut codis_testbed::Client, name: &str, value: &str) {
+    assert_eq!(client.run("AUTH ops secret"), Value::ok());
+    assert_eq!(client.call(&["CONFIG", "SET", name, value]), Value::ok());
+}
+
 /// A cluster with a password and two users whose scripts are restricted: `app` by its keys, `calm`
 /// only by its commands.
 fn scripting() -> Cluster {

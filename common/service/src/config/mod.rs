@@ -22,6 +22,6 @@ pub use limits::{AutoOr, Limits, ZeroOr};
 pub use period::{Period, SlowThreshold};
 pub use secret::Secret;
 pub use show::{default_toml, entries, to_json};
-pub use table::{Change, Configuration, Fault, Key, Renewed, Section, Table, find};
+pub use table::{Change, Class, Configuration, Fault, Key, Renewed, Section, Table, find};
 pub use units::{ByteSize, MemoryLimit, UnitError};
 pub use value::{Setting, SettingError, Written, take_text};

@@ -16,6 +16,19 @@ pub enum Change {
     Ignored(&'static str),
 }
 
+/// What a setting gives to somebody who can change it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Class {
+    /// No access to anything. Only these are open to applications.
+    Tuning,
+    /// It decides who may do or see something.
+    Guard,
+    /// It names a file or an address.
+    Location,
+    /// It holds a secret.
+    Secret,
+}
+
 /// The result of reloading the settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Renewed {
@@ -35,6 +48,8 @@ pub struct Key {
     pub doc: &'static [&'static str],
     /// When a new value takes effect.
     pub change: Change,
+    /// Who may change it.
+    pub class: Class,
     /// The values that it may have, in words. `None` if its type is the only limit.
     pub limits: fn() -> Option<String>,
 }
@@ -128,8 +143,8 @@ pub fn find<'a>(config: &'a dyn Table, name: &str) -> Option<(&'static Key, &'a 
 }
 
 /// Generates the struct of all settings, its `Default`, the table of [`Key`]s and the struct's
-/// `Table` from one list of `/// doc` and `(when) key: Type = default, in LIMITS;`. The limits are
-/// optional, such as `1..=100`; see [`Limits`](crate::config::Limits). The list is followed by the
+/// `Table` from one list of `/// doc` and `(when, class) key: Type = default, in LIMITS;`. The
+/// limits are optional, such as `1..=100`; see [`Limits`](crate::config::Limits). Then follow the
 /// sections, as `/// doc` and `name: Type;`. Each section is a `Configuration` with a
 /// `Default`.
 #[macro_export]
@@ -139,7 +154,8 @@ macro_rules! settings {
         pub struct $config:ident / $table:ident {
             $(
                 $(#[doc = $doc:literal])+
-                ($($change:tt)+) $name:ident: $type:ty = $default:expr $(, in $limits:expr)?;
+                ($change:ident $(($why:expr))?, $class:ident)
+                $name:ident: $type:ty = $default:expr $(, in $limits:expr)?;
             )+
         }
         sections {
@@ -167,7 +183,7 @@ macro_rules! settings {
             pub fn renew(&mut self, from: &Self) -> $crate::config::Renewed {
                 let mut renewed = $crate::config::Renewed::default();
                 $( if self.$name != from.$name {
-                    match $crate::config::Change::$($change)+ {
+                    match $crate::config::Change::$change $(($why))? {
                         $crate::config::Change::Live => {
                             self.$name.clone_from(&from.$name);
                             renewed.changed.push(stringify!($name));
@@ -187,7 +203,8 @@ macro_rules! settings {
         pub static $table: &[$crate::config::Key] = &[ $( $crate::config::Key {
             name: stringify!($name),
             doc: &[$($doc),+],
-            change: $crate::config::Change::$($change)+,
+            change: $crate::config::Change::$change $(($why))?,
+            class: $crate::config::Class::$class,
             limits: || None $( .or(Some($crate::config::Limits::<$type>::range(&$limits))) )?,
         }, )+ ];
 

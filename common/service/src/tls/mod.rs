@@ -1,9 +1,11 @@
 //! TLS for connections to Redis servers, and shared code for all uses of TLS.
 
 mod explain;
+mod reloaded;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod validity;
 
 use std::hash::{DefaultHasher, Hasher};
 use std::net::IpAddr;
@@ -19,7 +21,9 @@ use crate::address::{AddressError, host_port};
 use crate::pem::{self, PemError};
 
 pub use explain::{explain, explain_sources, in_words};
+pub use reloaded::Reloaded;
 pub use trust::Trust;
+pub use validity::{NOTICE_S, Validity, shown_time};
 
 /// Why the files cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -89,10 +93,14 @@ impl TlsKeys {
 }
 
 impl<'a> ServerTls<'a> {
-    /// The files that the settings refer to.
+    /// The files that the settings refer to, each with its setting.
     #[must_use]
-    pub fn files(&self) -> [&'a str; 3] {
-        [self.ca, self.certificate, self.key]
+    pub fn files(&self) -> [(&'static str, &'a str); 3] {
+        [
+            (self.keys.ca, self.ca),
+            (self.keys.certificate, self.certificate),
+            (self.keys.key, self.key),
+        ]
     }
 }
 

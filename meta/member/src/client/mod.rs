@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use api::admin_client::AdminClient;
 use codis_proto::admin::v1 as api;
-use codis_service::tls::Trust;
+use codis_service::tls::Reloaded;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tonic::service::interceptor::InterceptedService;
@@ -102,7 +102,7 @@ impl Client {
         if members.is_empty() {
             return Err(ClientError::NoMembers);
         }
-        let tls = tls_ca.map(|path| Trust::load("--tls-ca", path)).transpose()?;
+        let tls = tls_ca.map(|path| Reloaded::trust("--tls-ca", path)).transpose()?;
         Ok(Self {
             dialer: Dialer::new(token, tls),
             members,

@@ -10,7 +10,7 @@ use crate::config::{HttpCompat, MetaConfig};
 use crate::coordinator::{Coordinator, Kind};
 use crate::server::{StandbyAccess, Tls};
 use codis_client::{Dialer, TlsSettings};
-use codis_service::tls::{Trust, identity};
+use codis_service::tls::Reloaded;
 
 /// Runs a member until `shutdown`. `ready` is called with the address of the port once everything
 /// is served.
@@ -82,7 +82,7 @@ impl Plan {
             settings: config.initial_settings(),
             times: config.ticks(),
             tls: tls(config)?,
-            servers: server_dialer(config)?,
+            servers: server_dialer(config)?.with_user(&config.backend_user),
             standby: standby(config)?,
             dns: (!config.dns_addr.is_empty())
                 .then(|| (config.dns_addr.clone(), config.dns_domain.clone())),
@@ -118,7 +118,7 @@ fn tls(config: &MetaConfig) -> Result<Option<Tls>, String> {
 
 fn standby(config: &MetaConfig) -> Result<StandbyAccess, String> {
     let ca = Some(Path::new(&config.standby_tls_ca)).filter(|_| !config.standby_tls_ca.is_empty());
-    let trust = ca.map(|path| Trust::load("standby_tls_ca", path)).transpose();
+    let trust = ca.map(|path| Reloaded::trust("standby_tls_ca", path)).transpose();
     // Servers trust the authority of the certificate with which the member logs in there.
     let files = match config.backend_tls && !config.backend_tls_certificate.is_empty() {
         true => [
@@ -128,7 +128,8 @@ fn standby(config: &MetaConfig) -> Result<StandbyAccess, String> {
         false => [("tls_certificate", &config.tls_certificate), ("tls_key", &config.tls_key)],
     };
     let [certificate, key] = files.map(|(setting, path)| (setting, Path::new(path)));
-    let identity = (!files[0].1.is_empty()).then(|| identity(certificate, key)).transpose();
+    let identity =
+        (!files[0].1.is_empty()).then(|| Reloaded::identity(certificate, key)).transpose();
     Ok(StandbyAccess {
         token: Token::new(config.standby_auth.expose()).map_err(|error| error.to_string())?,
         trust: trust.map_err(|error| error.to_string())?,

@@ -87,6 +87,7 @@ pub async fn run_plan(
     let services = Services::new(hall, token.clone())
         .with_http_compat(plan.http_compat)
         .with_viewer(&viewer)
+        .with_certificates(plan.certificates())
         .with_standby(&plan.standby.token)
         .with_protection(plan.protected_mode && plan.product_auth.is_empty());
     let mut port = Port::open(listener, services.clone(), plan.tls.clone());

@@ -61,6 +61,19 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Finds the certificates that the member uses, one per setting.
+    pub(super) fn certificates(&self) -> crate::server::certificates::OwnCertificates {
+        let (tls, servers, other_site) =
+            (self.tls.clone(), self.servers.clone(), self.standby.trust.clone());
+        std::sync::Arc::new(move || {
+            let mut all = Vec::from_iter(tls.iter().flat_map(Tls::certificates));
+            all.dedup_by_key(|certificate| certificate.setting);
+            all.extend(servers.certificates());
+            all.extend(other_site.iter().flat_map(|trust| trust.certificates()));
+            all
+        })
+    }
+
     /// The settings of the Raft node for `identity`.
     #[must_use]
     pub fn node_config(&self, identity: Identity) -> NodeConfig {

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::link_server::Link;
 use codis_proto::link::v1::{
-    AclChangeReply, AclChangeRequest, AclLogReply, ConfigSetReply, ConfigSetRequest, MemberMessage,
-    ProxyMessage, ReadAclLog,
+    AclChangeReply, AclChangeRequest, AclLogReply, ClientKillReply, ConfigSetReply,
+    ConfigSetRequest, KillClients, MemberMessage, ProxyMessage, ReadAclLog,
 };
+use codis_proto::meta::v1::{Presence, Proxy};
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -54,6 +55,26 @@ impl Link for Services {
         request: Request<AclChangeRequest>,
     ) -> Result<Response<AclChangeReply>, Status> {
         Ok(Response::new(users::change_for_client(&*self.leading()?, request).await?))
+    }
+
+    async fn client_kill(
+        &self,
+        request: Request<KillClients>,
+    ) -> Result<Response<ClientKillReply>, Status> {
+        let (serving, kill) = (self.leading()?, request.into_inner());
+        let running = serving.node.read(|state| {
+            let may_serve =
+                |it: &&Proxy| matches!(it.presence(), Presence::Online | Presence::Lost);
+            Vec::from_iter(
+                state.data().proxies.values().filter(may_serve).map(|it| it.token.clone()),
+            )
+        });
+        let mut others = running.await?;
+        others.retain(|token| *token != kill.asker);
+        let killed = serving.links.kill_clients(&others, &kill).await;
+        Ok(Response::new(ClientKillReply {
+            killed: killed.map_err(|it| Status::aborted(it.message()))?,
+        }))
     }
 
     async fn acl_log(&self, request: Request<ReadAclLog>) -> Result<Response<AclLogReply>, Status> {

@@ -22,7 +22,8 @@ impl Services {
 #[tonic::async_trait]
 impl Member for Services {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
-        self.member.hello(request).await
+        let certificates = super::certificates::reported(&(self.certificates)());
+        Ok(self.member.hello(request).await?.map(|reply| HelloReply { certificates, ..reply }))
     }
 
     async fn deliver(

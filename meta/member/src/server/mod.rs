@@ -33,6 +33,7 @@
 pub(crate) mod accept;
 pub(crate) mod admin;
 mod backups;
+pub mod certificates;
 mod counters;
 mod deadline;
 mod discovery;
@@ -54,6 +55,7 @@ mod survival;
 mod tls;
 mod tries;
 mod upgrade;
+mod viewer;
 mod votes;
 
 pub(crate) use codis_raft::node::refused;
@@ -174,6 +176,7 @@ fn routes(services: &Services) -> Result<(Routes, HealthReporter), ServeError> {
     let reporter = HealthReporter::new();
     let standby = StandbyServer::new(services.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let of_site = accept::AuthenticateSite(services.standby_guard(), guard.clone());
+    let readers = viewer::AuthenticateViewer(services.viewer().cloned(), guard.clone());
     let health = health::Health::new(&reporter, services.guard());
     let describe = || {
         tonic_reflection::server::Builder::configure()
@@ -181,12 +184,12 @@ fn routes(services: &Services) -> Result<(Routes, HealthReporter), ServeError> {
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
     let routes = Routes::from(http::router(services.clone()))
-        .add_service(InterceptedService::new(admin, guard.clone()))
+        .add_service(InterceptedService::new(admin, readers.clone()))
         .add_service(InterceptedService::new(link, guard.clone()))
-        .add_service(InterceptedService::new(member, guard.clone()))
+        .add_service(InterceptedService::new(member, guard))
         .add_service(InterceptedService::new(standby, of_site))
         .add_service(HealthServer::new(health))
-        .add_service(InterceptedService::new(describe().build_v1()?, guard.clone()))
-        .add_service(InterceptedService::new(describe().build_v1alpha()?, guard));
+        .add_service(InterceptedService::new(describe().build_v1()?, readers.clone()))
+        .add_service(InterceptedService::new(describe().build_v1alpha()?, readers));
     Ok((routes, reporter))
 }

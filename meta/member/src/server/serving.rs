@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::backups::{self, Backups, ServerAccess};
+use super::certificates::{Certificates, OwnCertificates};
 use super::counters::Counters;
 use super::finder::Finder;
 use super::libraries::Libraries;
@@ -74,6 +75,7 @@ pub(crate) struct Serving {
     pub(super) live: Arc<Live>,
     /// Finds the proxies that clients should connect to.
     pub(super) finder: Finder,
+    pub(super) certificates: Arc<Certificates>,
     pub(super) upgrade: Arc<Upgrade>,
     pub(super) backups: Arc<Backups>,
     pub(super) libraries: Arc<Libraries>,
@@ -98,6 +100,7 @@ enum Stage {
 /// [`Services::begin`] adds the member.
 #[derive(Clone)]
 pub struct Services {
+    pub(super) certificates: OwnCertificates,
     stage: Arc<watch::Sender<Stage>>,
     pub(super) member: MemberService,
     token: Token,
@@ -124,6 +127,7 @@ impl Services {
             member: MemberService::new(hall),
             token,
             viewer: None,
+            certificates: Arc::new(Vec::new),
             standby: None,
             is_protected: false,
             http_compat: HttpCompat::default(),
@@ -138,7 +142,13 @@ impl Services {
         Self { http_compat, ..self }
     }
 
-    /// Allows a read-only login to the web page with this password, unless it is empty.
+    /// Sets how the member finds the certificates that it uses.
+    #[must_use]
+    pub fn with_certificates(self, certificates: OwnCertificates) -> Self {
+        Self { certificates, ..self }
+    }
+
+    /// Allows a read-only login with this password, unless it is empty.
     #[must_use]
     pub fn with_viewer(self, viewer: &Token) -> Self {
         Self { viewer: Some(viewer.guard()).filter(|guard| !guard.is_open()), ..self }
@@ -211,7 +221,10 @@ impl Services {
         tasks.spawn(standby.clone().run());
         let (finder, hosts) = (Finder::default(), Arc::<Names>::default());
         tasks.spawn(survival::follow_names(node.clone(), Arc::clone(&hosts)));
+        let certificates = Certificates::new(Arc::clone(&self.certificates));
+        tasks.spawn(Arc::clone(&certificates).keep_asking(node.clone(), peers.clone()));
         let serving = Serving {
+            certificates,
             node,
             peers,
             servers,

@@ -11,7 +11,7 @@ use codis_proto::standby::v1::standby_client::StandbyClient;
 use codis_proto::standby::v1::{Demand, Site, standby_server};
 use codis_raft::node::Node;
 use codis_service::address::host_port;
-use codis_service::tls::{Identity, Trust};
+use codis_service::tls::{Identity, Reloaded, Trust};
 use codis_standby::{Host, PortSettings, Standby, StandbyError, Supplies};
 use codis_state::scripts::Peer;
 use futures_util::future::BoxFuture;
@@ -45,9 +45,9 @@ pub struct StandbyAccess {
     /// The link's own password, if it has one.
     pub token: Token,
     /// Verifies the members of the other site; `None` for no TLS.
-    pub trust: Option<Trust>,
+    pub trust: Option<Reloaded<Trust>>,
     /// The certificate of the port for a standby's servers.
-    pub identity: Option<Identity>,
+    pub identity: Option<Reloaded<Identity>>,
     /// The address of that port; `None` for this machine only.
     pub listen: Option<IpAddr>,
     /// Its number; 0 for any free one.

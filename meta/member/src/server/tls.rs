@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use codis_service::tls::TlsError;
-use codis_service::tls::{Trust, identity, provider};
+use codis_service::tls::{Identity, Reloaded, Trust, Validity, provider};
 use futures_util::StreamExt as _;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -32,7 +32,8 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 #[derive(Clone)]
 pub struct Tls {
     server: Arc<ServerConfig>,
-    trust: Trust,
+    identity: Reloaded<Identity>,
+    trust: Reloaded<Trust>,
 }
 
 impl std::fmt::Debug for Tls {
@@ -50,22 +51,26 @@ impl Tls {
     /// See [`TlsError`].
     pub fn load(certificate: &Path, key: &Path, ca: Option<&Path>) -> Result<Self, TlsError> {
         let own = ("tls_certificate", certificate);
-        let identity = identity(own, ("tls_key", key))?;
+        let identity = Reloaded::identity(own, ("tls_key", key))?;
         let (setting, path) = ca.map_or(own, |path| ("tls_ca", path));
-        let trust = Trust::load(setting, path)?;
+        let trust = Reloaded::trust(setting, path)?;
         let mut server = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default versions")
             .with_no_client_auth()
-            .with_cert_resolver(identity);
+            .with_cert_resolver(Arc::new(identity.clone()));
         server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-        Ok(Self { server: Arc::new(server), trust })
+        Ok(Self { server: Arc::new(server), identity, trust })
     }
 
     /// Verifies the certificate of another member.
     #[must_use]
-    pub fn client(&self) -> Trust {
+    pub fn client(&self) -> Reloaded<Trust> {
         self.trust.clone()
+    }
+
+    pub(crate) fn certificates(&self) -> Vec<Validity> {
+        [self.identity.certificates(), self.trust.certificates()].concat()
     }
 
     /// The connections of `incoming` after their TLS handshake. Failed handshakes are skipped.

@@ -90,8 +90,8 @@ impl Upgrade {
 async fn older_members(node: &Node, peers: &Peers) -> Vec<u64> {
     let members = Arc::clone(&node.members().borrow());
     let is_older = async |id: &u64| {
-        let version_max = timeout(ASK_TIMEOUT, peers.version_max_of(*id)).await.ok().flatten();
-        version_max.is_none_or(|version_max| version_max < VERSION).then_some(*id)
+        let reply = timeout(ASK_TIMEOUT, peers.hello(*id)).await.ok().flatten();
+        reply.is_none_or(|reply| reply.version_max < VERSION).then_some(*id)
     };
     let others = members.voters.iter().chain(&members.learners).filter(|id| **id != node.id());
     join_all(others.map(is_older)).await.into_iter().flatten().collect()

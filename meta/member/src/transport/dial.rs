@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::member::v1::member_client::MemberClient;
-use codis_service::tls::{Trust, explain_sources};
+use codis_service::tls::{Reloaded, Trust, explain_sources};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 
@@ -28,14 +28,14 @@ pub(crate) type Client = MemberClient<InterceptedService<Channel, Token>>;
 #[derive(Debug, Clone)]
 pub struct Dialer {
     token: Token,
-    tls: Option<Trust>,
+    tls: Option<Reloaded<Trust>>,
 }
 
 impl Dialer {
     /// Calls carry `token`. With `tls` they are encrypted, and the member's certificate is
     /// verified.
     #[must_use]
-    pub fn new(token: Token, tls: Option<Trust>) -> Self {
+    pub fn new(token: Token, tls: Option<Reloaded<Trust>>) -> Self {
         Self { token, tls }
     }
 

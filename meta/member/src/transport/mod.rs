@@ -15,7 +15,7 @@ mod service;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use codis_proto::member::v1::HelloRequest;
+use codis_proto::member::v1::{HelloReply, HelloRequest};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -159,14 +159,13 @@ impl Peers {
         }
     }
 
-    /// The highest cluster version that a running member supports: 0 for releases before version 3.
-    /// `None` if it does not answer.
-    pub async fn version_max_of(&self, id: u64) -> Option<u32> {
+    /// What a running member reports about itself; `None` if it does not answer.
+    pub async fn hello(&self, id: u64) -> Option<HelloReply> {
         let mut client = self.shared.dialer.connect(&self.address_of(id)?).await.ok()?;
         let request = HelloRequest { id: self.me().id, ..HelloRequest::default() };
         let reply = client.hello(request).await.ok()?.into_inner();
         let is_it = reply.begun && (reply.id, reply.group) == (id, self.me().group);
-        is_it.then_some(reply.version_max)
+        is_it.then_some(reply)
     }
 
     /// Where a running member sends its messages.

@@ -20,8 +20,18 @@ pub fn hashed(rule: &[u8]) -> Option<String> {
     match rule.split_first() {
         Some((b'>', password)) => Some(format!("#{}", hex(&Sha256::digest(password)))),
         Some((b'<', password)) => Some(format!("!{}", hex(&Sha256::digest(password)))),
-        _ => String::from_utf8(rule.to_vec()).ok(),
+        _ => str::from_utf8(rule).ok().map(without_all_databases),
     }
+}
+
+/// Drops Valkey's `alldbs`, also in a selector. Every user has all databases, and members of
+/// release 0.5 would refuse the word.
+fn without_all_databases(rule: &str) -> String {
+    let kept = |word: &str| match word.trim_matches(['(', ')']) {
+        inner if inner.eq_ignore_ascii_case("alldbs") => word.replace(inner, ""),
+        _ => word.to_owned(),
+    };
+    Vec::from_iter(rule.split(' ').map(kept)).join(" ")
 }
 
 /// Applies [`hashed`] to rules that are text.

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use codis_state::users::rules::{RuleFault, is_command_name};
+use codis_state::users::rules::{RuleFault, command_rule};
 
 static NAMES: LazyLock<BTreeSet<&str>> =
     LazyLock::new(|| include_str!("commands.txt").lines().chain(["@all"]).collect());
@@ -28,13 +28,10 @@ fn required(name: &str, allows: bool) -> &str {
 pub(crate) fn unlisted<'a>(rules: impl IntoIterator<Item = &'a String>) -> BTreeSet<String> {
     let words = rules.into_iter().flat_map(|rule| rule.split([' ', '(', ')']));
     let name = |word: &str| {
-        let name = word.strip_prefix(['+', '-'])?.to_ascii_lowercase();
-        Some(required(&name, word.starts_with('+')).to_owned())
+        let word = word.to_ascii_lowercase();
+        command_rule(&word).ok().map(|(allows, name)| required(name, allows).to_owned())
     };
-    words
-        .filter_map(name)
-        .filter(|it| is_command_name(it) && !NAMES.contains(it.as_str()))
-        .collect()
+    words.filter_map(name).filter(|it| !NAMES.contains(it.as_str())).collect()
 }
 
 /// Checks the name in a rule as Redis does. `of_servers` are those that servers know in addition.

@@ -343,6 +343,7 @@ async fn an_operator_makes_a_proxy_reload_its_settings_and_gets_the_result() {
         let done = Done {
             library: None,
             acl_log: Vec::new(),
+            killed: 0,
             number,
             notes: notes.clone(),
             error,

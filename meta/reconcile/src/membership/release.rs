@@ -185,7 +185,10 @@ async fn reset_login(
     let due = copies.set(DUE, server.rewrites.then_some(1));
     copies.write(connection, due).await?;
     if forget_login(connection, &servers.password).await? {
-        let change = "cleared masteruser, and set masterauth to the servers' password";
+        let change = match servers.user() {
+            "" => "cleared masteruser, and set masterauth to the servers' password",
+            _ => "set masteruser and masterauth to the servers' user and password",
+        };
         server.report.changes.push(change.to_owned());
     }
     Ok(())

@@ -37,8 +37,8 @@ use crate::redis::marks::{FORGET_V1, StoredMarks, numbers, raise_marks, write_ma
 use crate::redis::password::hashed;
 use crate::redis::servers::{RedisServers, in_time};
 use crate::redis::settings::{
-    LOGIN_USER as USER, forget_login_of_master, has_login_user as has_user, set, setting, transact,
-    transact_even_if_full,
+    LOGIN_USER as USER, forget_login_of_master, has_login_user as has_user, master_user, set,
+    setting, transact, transact_even_if_full,
 };
 use crate::redis::{CallError, CallResult, Client, Value, request, saved_user};
 use crate::server::{HealthCheck, Masters, Observation, Offset, ProcessAt, Repair, ServerError};
@@ -55,11 +55,6 @@ const RIGHTS: [&str; 4] = ["+psync", "+sync", "+replconf", "+ping"];
 
 /// The time limit for a health check of a master.
 const HEALTH_CHECK_MAX: Duration = Duration::from_millis(500);
-
-/// A replica's setting `masteruser`. `None` if it has no such setting, or does not say.
-async fn master_user(connection: &mut Client) -> CallResult<Option<String>> {
-    setting(connection, "masteruser").await
-}
 
 pub(crate) async fn process_of(connection: &mut Client) -> CallResult<Process> {
     Ok(Info::parse(&connection.call(&["INFO", "server"]).await?.into_text()).process)
@@ -168,13 +163,13 @@ impl RedisServers {
         &self,
         replica: &mut Client,
         master: ProcessAt<'_>,
-    ) -> Result<Option<(&'static str, String)>, ServerError> {
+    ) -> Result<Option<(&str, String)>, ServerError> {
         let user = in_time(master.address, "CONFIG GET", master_user(replica)).await?;
         let Some(user) = user.filter(|_| !self.is_v1()) else { return Ok(None) };
         match self.access(master).await? {
             Access::Password(password) => Ok(Some((USER, password))),
             // It would refuse the user that the replica had at its last master.
-            Access::NoUsers => Ok((user == USER).then(|| ("", self.password.clone()))),
+            Access::NoUsers => Ok((user == USER).then(|| (self.user(), self.password.clone()))),
             Access::Closed => Err(ServerError::Silent {
                 address: master.address.to_owned(),
                 why: reason!(ReplicasNotAdmitted {}),

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 use super::copies::Copies;
 use super::password::Logins;
-use super::settings::{self, LOGIN_USER, setting};
+use super::settings::{self, LOGIN_USER};
 use super::{CallError, CallResult, Client, Request, Value, request};
 use codis_conventions::info::Info;
 use codis_problems::{Reason, reason};
@@ -122,7 +122,7 @@ pub(crate) async fn prepare(connection: &mut Client, copies: &mut Copies) -> Cal
     if !copies.has_file {
         return Ok(false);
     }
-    let login = match setting(connection, "masteruser").await?.as_deref() {
+    let login = match settings::master_user(connection).await?.as_deref() {
         None | Some("") => Login::Default,
         Some(LOGIN_USER) => Login::Leaders,
         Some(_) => Login::Own,

@@ -69,7 +69,8 @@ pub(crate) async fn check(
     replicaof: &str,
 ) -> CallResult<Result<Vec<Problem>, Unfit>> {
     // From Redis 7.0 on, a transaction refuses PSYNC before it checks the permission.
-    let dry = connection.ask(&[request(&["ACL", "DRYRUN", "default", "PSYNC", "?", "-1"])]).await?;
+    let user = if connection.user().is_empty() { "default" } else { connection.user() };
+    let dry = connection.ask(&[request(&["ACL", "DRYRUN", user, "PSYNC", "?", "-1"])]).await?;
     if dry.first().and_then(Value::text).is_some_and(|said| said.contains("no permissions")) {
         return Ok(Err(refusal(address, ("PSYNC", REPLICATION))));
     }

@@ -22,6 +22,8 @@ pub(crate) struct Logins {
     requirepass: Option<Vec<u8>>,
     /// The default user needs no password.
     is_open: bool,
+    /// Nobody can log in as the default user.
+    is_off: bool,
     /// The hashes of its passwords. `None` if the server does not answer ACL.
     passwords: Option<Vec<String>>,
     /// Its users come from a file of their own, which no leader writes.
@@ -56,6 +58,7 @@ impl Logins {
         Ok(Self {
             requirepass: value(requirepass),
             is_open: field("flags").is_some_and(|flags| flags.iter().any(|flag| flag == "nopass")),
+            is_off: field("flags").is_some_and(|flags| flags.iter().any(|flag| flag == "off")),
             is_restricted: user
                 .chunks_exact(2)
                 .any(|pair| pair[0].text() == Some("commands") && pair[1].text() != Some("+@all")),
@@ -73,13 +76,13 @@ impl Logins {
     /// Whether `requirepass` alone explains the default user, so that no line has to declare it.
     pub(crate) fn is_default_plain(&self) -> bool {
         let required = self.requirepass.iter().filter(|password| !password.is_empty()).map(hashed);
-        !self.is_restricted && self.passwords.iter().flatten().cloned().eq(required)
+        !self.is_off && !self.is_restricted && self.passwords.iter().flatten().cloned().eq(required)
     }
 
     /// The hash of `requirepass`, if it is set but is no password of the default user.
     fn overridden(&self) -> Option<String> {
         let hash = hashed(self.requirepass.as_ref().filter(|password| !password.is_empty())?);
-        (!self.passwords.as_ref()?.contains(&hash)).then_some(hash)
+        (!self.is_off && !self.passwords.as_ref()?.contains(&hash)).then_some(hash)
     }
 
     /// Whether `requirepass` is set, but clients need another password or none.

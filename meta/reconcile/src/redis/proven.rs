@@ -78,7 +78,8 @@ impl RedisServers {
         match codis_client::connect_and_ask(&self.dialer, address, (&login, first), CALL_MAX).await
         {
             Err(ConnectError::Timeout) => Err(io::Error::other(reason!(ConnectTimeout {})).into()),
-            connected => Ok(connected.map(|(socket, replies)| (Client::new(socket), replies))?),
+            connected => Ok(connected
+                .map(|(socket, replies)| (Client::new(socket).of_user(self.user()), replies))?),
         }
     }
 

@@ -69,6 +69,11 @@ impl RedisServers {
         Self { standing, expected, ..Self::new(self.password.clone()).through(self.dialer.clone()) }
     }
 
+    /// The setting `backend_user`.
+    pub(crate) fn user(&self) -> &str {
+        codis_client::Net::user(&self.dialer)
+    }
+
     /// The cluster version.
     pub(crate) fn version(&self) -> u32 {
         self.standing.as_ref().map_or(VERSION, |standing| standing.borrow().version)
@@ -92,7 +97,11 @@ impl RedisServers {
     /// The same kind of connections, but without a password.
     pub(crate) fn without_password(&self) -> Self {
         let (expected, secret) = (self.expected.clone(), self.secret.clone());
-        Self { expected, secret, ..Self::new(String::new()).through(self.dialer.clone()) }
+        Self {
+            expected,
+            secret,
+            ..Self::new(String::new()).through(self.dialer.clone().with_user(""))
+        }
     }
 
     /// Returns the kept connection to a server, or makes a new one.

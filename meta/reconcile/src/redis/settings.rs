@@ -192,10 +192,21 @@ pub(crate) async fn forget_login_of_master(
 /// Gives a master's ordinary login the product's password. With a former one, it would block writes
 /// for ever after Redis's FAILOVER command.
 pub(crate) async fn renew_login(connection: &mut Client, password: &str) -> CallResult<()> {
-    if setting(connection, "masteruser").await?.is_some_and(|user| user.is_empty()) {
-        connection.ask(&[set("masterauth", password)]).await?;
+    if master_user(connection).await?.is_some_and(|user| user.is_empty()) {
+        connection.ask(&ordinary_login(connection, password)).await?;
     }
     Ok(())
+}
+
+/// A server's setting `masteruser`, or an empty text if that is the user of the ordinary login.
+/// `None` if it has no such setting, or does not say.
+pub(crate) async fn master_user(connection: &mut Client) -> CallResult<Option<String>> {
+    let user = setting(connection, "masteruser").await?;
+    Ok(user.map(|user| if user == connection.user() { String::new() } else { user }))
+}
+
+fn ordinary_login(connection: &Client, password: &str) -> [Request; 2] {
+    [set("masteruser", connection.user()), set("masterauth", password)]
 }
 
 async fn follows_as_login_user(connection: &mut Client) -> CallResult<bool> {
@@ -203,7 +214,7 @@ async fn follows_as_login_user(connection: &mut Client) -> CallResult<bool> {
 }
 
 async fn set_ordinary_login(connection: &mut Client, password: &str) -> CallResult<()> {
-    connection.calls(&[set("masteruser", ""), set("masterauth", password)]).await.map(drop)
+    connection.calls(&ordinary_login(connection, password)).await.map(drop)
 }
 
 /// Whether [`LOGIN_USER`] can log in. `None` if the server does not support users, or does not say.

@@ -69,7 +69,9 @@ impl Port {
             let config = ServerConfig::builder_with_provider(provider())
                 .with_safe_default_protocol_versions()
                 .expect("the provider supports the default versions");
-            TlsAcceptor::from(Arc::new(config.with_no_client_auth().with_cert_resolver(identity)))
+            TlsAcceptor::from(Arc::new(
+                config.with_no_client_auth().with_cert_resolver(Arc::new(identity)),
+            ))
         });
         Ok(Self {
             listener,

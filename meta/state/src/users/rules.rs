@@ -44,6 +44,8 @@ pub enum RuleFault {
          characters"
     )]
     Hash,
+    #[error("Rules for databases are not supported. Restrict the keys of the user instead")]
+    Databases,
 }
 
 /// Why rules cannot be applied. Its text has no password.
@@ -183,17 +185,12 @@ fn permit(set: &mut pb::Permissions, rule: &str, check: CheckName<'_>) -> Result
         "resetkeys" => set.keys.clear(),
         "allchannels" | "&*" => set.channels = vec!["&*".into()],
         "resetchannels" => set.channels.clear(),
-        "allcommands" | "+@all" => {
-            set.commands.retain(|known| GRANTS.contains(&known.as_str()));
-            set.commands.insert(0, "+@all".into());
-        }
-        "nocommands" | "-@all" => set.commands.clear(),
         _ if rule.starts_with(['~', '%']) => return add_key_pattern(&mut set.keys, rule),
         _ if rule.starts_with('&') => return add_channel_pattern(&mut set.channels, rule),
-        lower if rule.starts_with(['+', '-']) => {
-            return add_command(&mut set.commands, lower, check);
+        lower if lower == "resetdbs" || lower.starts_with("db=") => {
+            return Err(RuleFault::Databases);
         }
-        _ => return Err(RuleFault::Syntax),
+        lower => return add_command(&mut set.commands, lower, check),
     }
     Ok(())
 }
@@ -254,11 +251,13 @@ fn add_channel_pattern(channels: &mut Vec<String>, rule: &str) -> Result<(), Rul
 
 /// Appends a rule, and drops the earlier ones that it overrides, so that repeats need no room.
 fn add_command(rules: &mut Vec<String>, rule: &str, check: CheckName<'_>) -> Result<(), RuleFault> {
-    let name = &rule[1..];
-    if !is_command_name(name) {
-        return Err(RuleFault::UnknownName);
+    let (allows, name) = command_rule(rule)?;
+    if name == "@all" {
+        rules.retain(|known| allows && GRANTS.contains(&known.as_str()));
+        rules.splice(0..0, allows.then(|| "+@all".into()));
+        return Ok(());
     }
-    check(name, rule.starts_with('+'))?;
+    check(name, allows)?;
     let is_overridden = |known: &str| {
         if GRANTS.contains(&known) {
             return known[1..] == *name || REVOCATIONS.contains(&rule);
@@ -271,12 +270,23 @@ fn add_command(rules: &mut Vec<String>, rule: &str, check: CheckName<'_>) -> Res
     Ok(())
 }
 
-/// Whether `name` could be a command, a subcommand with its container, or `@` and a category.
-#[must_use]
-pub fn is_command_name(name: &str) -> bool {
-    let name = name.strip_prefix('@').unwrap_or(name);
+/// Splits a rule in lower case into whether it allows, and a command, a subcommand with its
+/// container, or `@` and a category.
+///
+/// # Errors
+/// It is no rule for commands.
+pub fn command_rule(rule: &str) -> Result<(bool, &str), RuleFault> {
+    let (allows, name) = match (rule, rule.split_at_checked(1)) {
+        ("allcommands" | "nocommands", _) => (rule == "allcommands", "@all"),
+        (_, Some((sign @ ("+" | "-"), name))) => (sign == "+", name),
+        _ => return Err(RuleFault::Syntax),
+    };
+    let word = name.strip_prefix('@').unwrap_or(name);
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-|".contains(&byte);
-    !name.is_empty() && name.bytes().all(fits)
+    match !word.is_empty() && word.bytes().all(fits) {
+        true => Ok((allows, name)),
+        false => Err(RuleFault::UnknownName),
+    }
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ impl Configuration for ProxyConfig {
         modes(self, &mut found);
         sizes(self, &mut found);
         jodis(self, &mut found);
+        found.extend(codis_config::check_backend_user(&self.backend_user));
         found
     }
 

@@ -18,11 +18,13 @@ static EMBEDDED: Key = Key {
     name: "embedded",
     doc: &[" Whether the proxy runs a member of the metadata group."],
     change: Change::Restart,
+    class: codis_service::config::Class::Guard,
     limits: || None,
 };
 
 /// Settings of the member that are taken from the proxy's own keys.
-const OF_THE_PROXY: [&str; 9] = [
+const OF_THE_PROXY: [&str; 10] = [
+    "backend_user",
     "product_name",
     "product_auth",
     "protected_mode",
@@ -74,6 +76,7 @@ impl ProxyConfig {
         self.meta.embedded.then(|| MetaConfig {
             product_name: self.product_name.clone(),
             product_auth: self.product_auth.clone(),
+            backend_user: self.backend_user.clone(),
             protected_mode: self.protected_mode,
             backend_tls: self.backend_tls,
             backend_tls_ca: self.backend_tls_ca.clone(),

@@ -49,6 +49,8 @@ pub enum Effect {
     },
     /// Ask the control thread, then pass its reply to `on_answer`.
     Ask {
+        /// The name of the client's user.
+        user: String,
         /// The session.
         session: SessionId,
         /// The client's id.

@@ -7,7 +7,7 @@
 use super::commands::acl;
 use crate::clients::CutReason;
 use crate::engine::core::event::Lost;
-use crate::engine::core::{Event, Flags, Role};
+use crate::engine::core::{Event, Flags, Role, Stall};
 use crate::engine::features::fanout;
 use crate::engine::{Engine, Settings};
 use crate::ids::{BackendId, SessionId};
@@ -204,6 +204,14 @@ impl Engine {
             for session in self.pubsub.forbidden_subscribers(&self.core).into_iter().chain(watchers)
             {
                 self.core.cut(session, CutReason::Killed);
+            }
+            // Their requests are offered again, and so checked against the new rules.
+            for session in self.blocking.sessions() {
+                if self.core.sessions.get(*session).is_some_and(|it| it.stall == Stall::Blocked)
+                    && self.core.is_restricted(*session)
+                {
+                    self.core.make_resumable(*session);
+                }
             }
             self.quotas.on_users(&mut self.core);
             self.core.schedule_sweep();

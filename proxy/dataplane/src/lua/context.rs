@@ -5,7 +5,7 @@
 //! mode, the database, a colon and the slots of the server. A function also gets the placement
 //! rules in JSON, because its library outlasts them.
 //!
-//! If the server has copies, a zero and their places in JSON come right after the pattern. Libraries
+//! If the server has copies, a zero and their places in JSON follow the pattern. Libraries
 //! with the checks of release 0.5 skip that part.
 
 use crate::slots::{SLOT_COUNT, SlotSet};

@@ -97,9 +97,10 @@ impl Shard {
                 Effect::MonitorEnded { client } => {
                     self.tell(ControlMessage::MonitorEnded { client });
                 }
-                Effect::Ask { session, client, sequence, question, args, protocol } => {
+                Effect::Ask { user, session, client, sequence, question, args, protocol } => {
                     let shard = self.number;
-                    let ask = Ask { shard, session, client, sequence, question, args, protocol };
+                    let ask =
+                        Ask { user, shard, session, client, sequence, question, args, protocol };
                     self.tell(ControlMessage::Ask(ask));
                 }
             }

@@ -97,6 +97,8 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
             script_keys: rules.script_keys(),
             collects_misplaced: rules.collects_misplaced,
             checks_functions: rules.checks_functions,
+            // That field is set from cluster version 6 on.
+            kills_everywhere: rules.compatibility != 0,
             access: rules.access(),
             manual_failover: rules.manual_failover,
             maint_notifications: rules.maint_notifications,

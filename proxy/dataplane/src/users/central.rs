@@ -4,7 +4,6 @@ use super::commands::CommandSet;
 use super::permissions::KeyPattern;
 use super::{DEFAULT, Permissions, User, Users, read};
 use codis_proto::meta::v1 as pb;
-use codis_state::users::rules::key_pattern;
 use std::sync::Arc;
 
 /// The users of a topology. The default is that of a product without any.
@@ -65,10 +64,9 @@ impl CentralUsers {
 }
 
 fn permissions(set: &pb::Permissions) -> Permissions {
-    let pattern = |(read, write, glob): (_, _, &str)| KeyPattern { read, write, glob: glob.into() };
     Permissions {
         commands: CommandSet::of(&set.commands.join(" ")).unwrap_or_default(),
-        keys: set.keys.iter().filter_map(|rule| key_pattern(rule)).map(pattern).collect(),
+        keys: set.keys.iter().filter_map(|rule| KeyPattern::of(rule)).collect(),
         channels: set
             .channels
             .iter()

@@ -6,7 +6,7 @@
 
 use crate::command::{self, COMMANDS, CommandId, ids, lookup_full_name};
 use crate::resp::Request;
-use codis_state::users::rules::is_command_name;
+use codis_state::users::rules::{RuleFault, command_rule};
 
 /// The number of words in a set with one bit per command.
 const WORDS: usize = COMMANDS.len() / 64 + 1;
@@ -40,11 +40,6 @@ impl CommandSet {
     pub(super) fn of(rules: &str) -> Result<Self, String> {
         let mut set = Self::default();
         for rule in rules.to_ascii_lowercase().split_whitespace() {
-            let rule = match rule {
-                "allcommands" => "+@all",
-                "nocommands" => "-@all",
-                rule => rule,
-            };
             set.apply(rule)?;
         }
         Ok(set)
@@ -52,18 +47,14 @@ impl CommandSet {
 
     /// Applies one rule, in lower case.
     fn apply(&mut self, rule: &str) -> Result<(), String> {
-        let (allow, what) = match (rule.strip_prefix('+'), rule.strip_prefix('-')) {
-            (Some(what), _) => (true, what),
-            (_, Some(what)) => (false, what),
-            _ => return Err(format!("the rule {rule:?} begins with neither + nor -")),
-        };
-        if !is_command_name(what) {
-            return Err(format!("the rule {rule:?} names no command"));
-        }
+        let (allow, what) = command_rule(rule).map_err(|fault| match fault {
+            RuleFault::Syntax => format!("the rule {rule:?} begins with neither + nor -"),
+            _ => format!("the rule {rule:?} names no command"),
+        })?;
         let named: Vec<CommandId> = match what.strip_prefix('@') {
             Some("all") => {
                 *self = if allow { Self::all() } else { Self::default() };
-                self.rules = vec![rule.to_owned()];
+                self.rules = vec![if allow { "+@all" } else { "-@all" }.to_owned()];
                 return Ok(());
             }
             // WAIT is in this category only since Redis 7.2. Rules that were written before must

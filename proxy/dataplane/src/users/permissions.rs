@@ -12,6 +12,14 @@ pub(super) struct KeyPattern {
     pub(super) glob: String,
 }
 
+impl KeyPattern {
+    /// From a rule such as `%R~app:*`.
+    pub(super) fn of(rule: &str) -> Option<Self> {
+        let (read, write, glob) = codis_state::users::rules::key_pattern(rule)?;
+        Some(Self { read, write, glob: glob.into() })
+    }
+}
+
 /// The permissions of a user, or of one of its selectors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Permissions {

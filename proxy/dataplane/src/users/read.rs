@@ -4,6 +4,7 @@ use super::commands::CommandSet;
 use super::permissions::KeyPattern;
 use super::{DEFAULT, Hash, Permissions, User, Users};
 use codis_service::config::{Setting, SettingError, Written};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The keys of a `[[users]]` section.
@@ -137,15 +138,13 @@ pub(super) fn hash(text: &str) -> Result<Hash, String> {
 
 /// Parses `app:*`, `~app:*`, `%R~app:*`, `%W~app:*` or `%RW~app:*`.
 fn key_pattern(text: &str) -> Result<KeyPattern, String> {
-    let all = |glob: &str| KeyPattern { read: true, write: true, glob: glob.into() };
-    let Some(rest) = text.strip_prefix('%') else {
-        return Ok(all(text.strip_prefix('~').unwrap_or(text)));
-    };
-    let wrong = || format!("keys needs patterns such as \"app:*\" or \"%R~app:*\", not {text:?}");
-    let (access, glob) = rest.split_once('~').ok_or_else(wrong)?;
-    let access = access.to_ascii_uppercase();
-    if access.is_empty() || access.bytes().any(|byte| byte != b'R' && byte != b'W') {
-        return Err(wrong());
-    }
-    Ok(KeyPattern { read: access.contains('R'), write: access.contains('W'), glob: glob.into() })
+    let rule = if text.starts_with(['%', '~']) { text.to_owned() } else { format!("~{text}") };
+    // A file may repeat a letter, as in `%RR~`.
+    let (access, glob) = rule.split_once('~').unwrap_or_default();
+    let letters = BTreeSet::from_iter(access.to_ascii_uppercase().chars());
+    KeyPattern::of(&format!("{}~{glob}", String::from_iter(letters)))
+        .filter(|_| rule.contains('~'))
+        .ok_or_else(|| {
+            format!("keys needs patterns such as \"app:*\" or \"%R~app:*\", not {text:?}")
+        })
 }

@@ -54,6 +54,7 @@ pub(super) async fn metrics(extract::State(state): extract::State<Arc<State>>) -
 fn page(state: &State, snapshot: &Snapshot) -> String {
     let mut page = Page::default();
     process(&mut page, state, snapshot);
+    codis_service::tls::Validity::write(&state.certificates(), &mut page);
     slots(&mut page, snapshot);
     link(&mut page, snapshot);
     shards(&mut page, snapshot);

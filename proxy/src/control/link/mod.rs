@@ -82,7 +82,7 @@ pub struct LinkConfig {
     pub addresses: Vec<String>,
     /// The PEM text of the CA that signed the members' certificates. Without it, connections use no
     /// TLS.
-    pub tls_ca: Option<codis_service::tls::Trust>,
+    pub tls_ca: Option<codis_service::tls::Reloaded<codis_service::tls::Trust>>,
     /// Whether this process replaces another one, which continues if the group refuses this one.
     pub is_successor: bool,
 }

@@ -6,7 +6,7 @@ use codis_dataplane::config::ProxyConfig;
 use codis_member::auth::Token;
 use codis_proto::link::v1 as wire;
 use codis_proto::meta::v1 as pb;
-use codis_service::tls::Trust;
+use codis_service::tls::{Reloaded, Trust};
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ const OUT_MAX: usize = 4;
 /// Connects to members.
 #[derive(Debug, Clone)]
 pub(super) struct Dialer {
-    tls: Option<Trust>,
+    pub(super) tls: Option<Reloaded<Trust>>,
     token: watch::Sender<Token>,
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Opened {
 
 impl Dialer {
     /// Uses TLS if there is a CA to verify members by.
-    pub(super) fn new(tls: Option<Trust>, token: Token) -> Self {
+    pub(super) fn new(tls: Option<Reloaded<Trust>>, token: Token) -> Self {
         Self { tls, token: watch::Sender::new(token) }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::control::reload;
 use crate::control::state::State;
+use codis_dataplane::clients::KillFilter;
 use codis_dataplane::messages::ShardMessage;
 use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::link::v1 as wire;
@@ -36,6 +37,12 @@ async fn carry_out(state: &State, what: Option<What>) -> Result<wire::Done, Stri
             let acl_log =
                 state.shards.acl_log(read).await.map_err(|missing| missing.to_string())?;
             return Ok(wire::Done { acl_log, ..Default::default() });
+        }
+        Some(What::KillClients(wire::KillClients { user, max_age_s, subscribed, .. })) => {
+            let filter =
+                KillFilter { user: Some(user), max_age_s, subscribed, ..Default::default() };
+            let killed = state.shards.kill(&filter).await.map_err(|missing| missing.to_string())?;
+            return Ok(wire::Done { killed, ..Default::default() });
         }
         Some(What::AddChecks(code)) => {
             // A large library must not delay a topology.

@@ -2,8 +2,11 @@
 
 use super::Status;
 use super::open::{Client, Dialer};
-use codis_proto::link::v1::{AclChangeRequest, AclLogEntry, ConfigSetRequest, ReadAclLog};
+use codis_proto::link::v1::{
+    AclChangeRequest, AclLogEntry, ConfigSetRequest, KillClients, ReadAclLog,
+};
 use codis_proto::meta::v1::UsersChange;
+use codis_service::tls::Validity;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -53,6 +56,25 @@ impl Setter {
         let request = &AclChangeRequest { change: Some(change), operator, id: fastrand::u64(1..) };
         let call = |mut client: Client| async move { client.acl_change(request.clone()).await };
         Ok(self.call(("users", "the change"), call).await?.removed)
+    }
+
+    /// Closes clients on all other proxies, and returns how many.
+    ///
+    /// # Errors
+    /// Why some may be left.
+    pub(in crate::control) async fn kill_clients(&self, kill: KillClients) -> Result<u64, String> {
+        let leader = self.status.borrow().leader.clone();
+        let call = async { Some(self.dialer.client(&leader).await.ok()?.client_kill(kill).await) };
+        match timeout(CALL_MAX, call).await {
+            Ok(Some(Ok(reply))) => Ok(reply.into_inner().killed),
+            Ok(Some(Err(failure))) if is_final(&failure) => Err(failure.message().to_owned()),
+            _ => Err("the leader does not answer: try again, or send this to each proxy".into()),
+        }
+    }
+
+    /// The CA that members are checked against.
+    pub(in crate::control) fn certificates(&self) -> Vec<Validity> {
+        self.dialer.tls.iter().flat_map(|trust| trust.certificates()).collect()
     }
 
     /// The entries of ACL LOG of all connected proxies; `None` without a leader that can ask them.

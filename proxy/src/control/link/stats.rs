@@ -108,6 +108,7 @@ async fn count(state: &State, meter: &mut UsageMeter) -> wire::Stats {
         kept_authentication: state.source.kept(),
         users: meter.read(users, tokio::time::Instant::now()),
         configured_users: usage::configured(&snapshot.config),
+        certificates: codis_member::server::certificates::reported(&state.certificates()),
         slot_loads: slot_loads(&snapshot.shards),
         commands: snapshot.totals.commands.iter().map(command).collect(),
     }

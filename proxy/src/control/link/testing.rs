@@ -60,6 +60,13 @@ impl wire::link_server::Link for Service {
         Err(tonic::Status::unimplemented("as in release 0.4"))
     }
 
+    async fn client_kill(
+        &self,
+        _: Request<wire::KillClients>,
+    ) -> Result<Response<wire::ClientKillReply>, tonic::Status> {
+        Err(tonic::Status::unimplemented("as in release 0.5"))
+    }
+
     async fn acl_log(
         &self,
         _: Request<wire::ReadAclLog>,

@@ -14,7 +14,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const COUNT_DEFAULT: u32 = 10;
 
 /// `ACL SETUSER name [rule ...]`
-pub(super) async fn set_user(state: &State, options: &[Vec<u8>]) -> Result<Vec<u8>, Refusal> {
+pub(super) async fn set_user(
+    state: &State,
+    user: &str,
+    options: &[Vec<u8>],
+) -> Result<Vec<u8>, Refusal> {
     let (name, rules) = options.split_first().ok_or_else(Refusal::syntax)?;
     let name = String::from_utf8(name.clone()).ok();
     let rules: Option<Vec<String>> = rules.iter().map(|rule| hashed(rule)).collect();
@@ -22,22 +26,26 @@ pub(super) async fn set_user(state: &State, options: &[Vec<u8>]) -> Result<Vec<u
         Refusal::err("names and patterns of users must be UTF-8: use ? or * for other bytes")
     })?;
     let edits = vec![UserEdit { name, rules, ..UserEdit::default() }];
-    change(state, UsersChange { edits, remove: Vec::new() }).await.map(|_| reply::ok())
+    change(state, user, UsersChange { edits, remove: Vec::new() }).await.map(|_| reply::ok())
 }
 
 /// `ACL DELUSER name ...`
-pub(super) async fn del_user(state: &State, names: &[Vec<u8>]) -> Result<Vec<u8>, Refusal> {
+pub(super) async fn del_user(
+    state: &State,
+    user: &str,
+    names: &[Vec<u8>],
+) -> Result<Vec<u8>, Refusal> {
     let remove = names.iter().map(|name| text(name)).collect();
-    let removed = change(state, UsersChange { remove, edits: Vec::new() }).await?;
+    let removed = change(state, user, UsersChange { remove, edits: Vec::new() }).await?;
     Ok(reply::integer(removed.into()))
 }
 
-async fn change(state: &State, change: UsersChange) -> Result<u32, Refusal> {
+async fn change(state: &State, user: &str, change: UsersChange) -> Result<u32, Refusal> {
     codis_state::users::check_request(&change).map_err(Refusal::err)?;
     let setter = state.setter.as_ref().ok_or_else(|| {
         Refusal::err("this proxy has no metadata group to store users: edit [[users]] in its file")
     })?;
-    let operator = format!("a client of proxy {}", state.facts.proxy_addr);
+    let operator = super::operator(state, user);
     setter.change_users(change, operator).await.map_err(Refusal::err)
 }
 

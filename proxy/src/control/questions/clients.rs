@@ -4,7 +4,8 @@ use super::super::state::State;
 use super::{Refusal, integer, is, reply, text};
 use codis_dataplane::clients::{ClientInfo, KillFilter, line, named_address};
 use codis_dataplane::resp::Protocol;
-use codis_dataplane::users::Users;
+use codis_dataplane::users::{User, Users};
+use codis_proto::link::v1::KillClients;
 
 /// `CLIENT LIST [TYPE type | ID id ...]`
 pub(super) async fn list(
@@ -81,7 +82,34 @@ pub(super) async fn kill(
     }
     let (mut filter, skip_me) = parse_filter(options, &state.users())?;
     filter.not = skip_me.then_some(client);
-    Ok(reply::integer(state.shards.kill(&filter).await?))
+    let killed = state.shards.kill(&filter).await?;
+    let elsewhere = kill_elsewhere(state, filter).await.map_err(|why| {
+        Refusal::err(format_args!("closed {killed} here, but others may be left: {why}"))
+    })?;
+    Ok(reply::integer(killed + elsewhere))
+}
+
+/// Closes the clients of a user on the other proxies, if the product manages its users. Ids and
+/// addresses name the clients of one proxy.
+async fn kill_elsewhere(state: &State, filter: KillFilter) -> Result<u64, String> {
+    let KillFilter {
+        user: Some(user),
+        id: None,
+        addr: None,
+        laddr: None,
+        none: false,
+        max_age_s,
+        subscribed,
+        ..
+    } = filter
+    else {
+        return Ok(0);
+    };
+    let is_shared =
+        state.topology().rules.kills_everywhere && state.users().iter().any(User::is_central);
+    let Some(setter) = state.setter.as_ref().filter(|_| is_shared) else { return Ok(0) };
+    let asker = state.facts.token.get().to_string();
+    setter.kill_clients(KillClients { user, max_age_s, subscribed, asker }).await
 }
 
 /// `CLIENT PAUSE timeout [WRITE | ALL]`

@@ -6,9 +6,10 @@ use super::super::state::State;
 use super::server_settings::{self, Shown};
 use super::{Refusal, is, reply, text};
 use crate::descriptors;
-use codis_dataplane::command::glob_matches;
+use codis_dataplane::command::{glob_matches, ids};
 use codis_dataplane::config::{ByteSize, FILE_ONLY, MemoryLimit, Period, ProxyConfig, SetError};
 use codis_dataplane::resp::{Protocol, write};
+use codis_service::config::{Change::Live, Class};
 use codis_service::tls::TlsError;
 use std::collections::HashSet;
 
@@ -183,7 +184,11 @@ async fn of_servers_matching(
 }
 
 /// `CONFIG SET name value ...`: changes either all settings or none.
-pub(super) async fn set(state: &State, options: &[Vec<u8>]) -> Result<Vec<u8>, Refusal> {
+pub(super) async fn set(
+    state: &State,
+    user: &str,
+    options: &[Vec<u8>],
+) -> Result<Vec<u8>, Refusal> {
     let (mut changes, mut of_servers) = (Vec::new(), Vec::new());
     let mut keys = HashSet::new();
     let config = state.config();
@@ -196,6 +201,7 @@ pub(super) async fn set(state: &State, options: &[Vec<u8>]) -> Result<Vec<u8>, R
         let mut key = name.to_ascii_lowercase();
         if is_own(&config, &key) {
             let change = Change::read(&config, &name, value)?;
+            change.check_permission(state, user)?;
             key.clone_from(&change.key);
             changes.push(change);
         } else {
@@ -216,13 +222,13 @@ pub(super) async fn set(state: &State, options: &[Vec<u8>]) -> Result<Vec<u8>, R
     if !of_servers.is_empty() {
         // A wrong setting of the proxy must be found before the servers are changed.
         apply(&mut ProxyConfig::clone(&config))?;
-        server_settings::set(state, &of_servers).await?;
+        server_settings::set(state, user, &of_servers).await?;
     }
     if !changes.is_empty() {
         state.change_config(apply)?;
     }
     for change in &changes {
-        tracing::info!("CONFIG SET changed {}", change.key);
+        tracing::info!(user, "CONFIG SET changed {}", change.key);
     }
     Ok(reply::ok())
 }
@@ -262,6 +268,21 @@ struct Change {
 }
 
 impl Change {
+    /// Refuses a setting that gives access to something, unless the user could grant itself that.
+    fn check_permission(&self, state: &State, user: &str) -> Result<(), Refusal> {
+        let (config, users) = (state.config(), state.users());
+        let is_guarded = config.find(&self.key).is_some_and(|(key, _)| {
+            key.change == Live && key.class != Class::Tuning && key.name != FILE_ONLY
+        });
+        let user = users.find(user.as_bytes()).map(|place| users.get(place));
+        if !is_guarded || user.is_some_and(|user| user.may_run(ids::ACL_SETUSER)) {
+            return Ok(());
+        }
+        let why = "can't set protected config: change it in the proxy's file, or as a user with the \
+                   rule +acl|setuser";
+        Err(failed(&self.name, why))
+    }
+
     fn read(config: &ProxyConfig, name: &str, value: &str) -> Result<Self, Refusal> {
         let lower = name.to_ascii_lowercase();
         let (name, owned) = (name.to_owned(), value.to_owned());

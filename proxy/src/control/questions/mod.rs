@@ -49,7 +49,7 @@ pub(super) async fn answer(
     state: &Arc<State>,
     question: Question,
     args: &[Vec<u8>],
-    client: u64,
+    (client, user): (u64, &str),
     protocol: Protocol,
 ) -> Vec<u8> {
     // The arguments after the command, and those after the subcommand.
@@ -69,7 +69,7 @@ pub(super) async fn answer(
         Question::ClientUnblock => clients::unblock(state, options).await,
         Question::ConfigGet => config::get(state, options, protocol, false).await,
         Question::ConfigGetOfNode => config::get(state, options, protocol, true).await,
-        Question::ConfigSet => config::set(state, options).await,
+        Question::ConfigSet => config::set(state, user, options).await,
         Question::ConfigRewrite => config::rewrite(state),
         Question::ConfigResetStat => {
             state.reset_stats();
@@ -79,8 +79,8 @@ pub(super) async fn answer(
         Question::SlowlogGet => slowlog::get(state, options).await,
         Question::SlowlogLen => slowlog::len(state).await,
         Question::SlowlogReset => Ok(slowlog::reset(state)),
-        Question::AclSetUser => acl::set_user(state, options).await,
-        Question::AclDelUser => acl::del_user(state, options).await,
+        Question::AclSetUser => acl::set_user(state, user, options).await,
+        Question::AclDelUser => acl::del_user(state, user, options).await,
         Question::AclLog => acl::log(state, options, protocol).await,
         // MONITOR is handled before this function is called.
         Question::Monitor => Err(Refusal::err("MONITOR is not handled here")),
@@ -94,6 +94,11 @@ fn in_cluster_mode(info: &[u8], protocol: Protocol) -> Vec<u8> {
         .replace("\nredis_mode:standalone\r", "\nredis_mode:cluster\r")
         .replace("\ncluster_enabled:0\r", "\ncluster_enabled:1\r");
     reply::verbatim(&info, protocol)
+}
+
+/// Who has made a change, for the history.
+fn operator(state: &State, user: &str) -> String {
+    format!("a client of proxy {} as user {user}", state.facts.proxy_addr)
 }
 
 /// Makes an error reply; `line` includes its code.

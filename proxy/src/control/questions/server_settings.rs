@@ -127,7 +127,7 @@ pub(super) struct Change {
 }
 
 /// Changes the settings on all servers, or none of them.
-pub(super) async fn set(state: &State, changes: &[Change]) -> Result<(), Refusal> {
+pub(super) async fn set(state: &State, user: &str, changes: &[Change]) -> Result<(), Refusal> {
     let is_stored = |change: &&Change| state.setter.is_some() && HARMLESS.contains(&&*change.key);
     let (stored, others): (Vec<&Change>, Vec<&Change>) = changes.iter().partition(is_stored);
     if !others.is_empty() {
@@ -136,7 +136,7 @@ pub(super) async fn set(state: &State, changes: &[Change]) -> Result<(), Refusal
     }
     let (Some(setter), Some(first)) = (&state.setter, stored.first()) else { return Ok(()) };
     let values = stored.iter().map(|it| (it.key.clone(), it.value.clone())).collect();
-    let operator = format!("a client of proxy {}", state.facts.proxy_addr);
+    let operator = super::operator(state, user);
     setter.set(values, operator).await.map_err(|why| match why.starts_with("ERR ") {
         true => Refusal(why),
         false => failed(&first.name, &why),

@@ -20,7 +20,7 @@ async fn reply(question: Question, request: &str) -> String {
 
 async fn reply_of(fixture: Fixture, question: Question, request: &str) -> String {
     let (state, _seen) = fixture.state();
-    let reply = answer(&state, question, &args(request), 1, Protocol::Resp2).await;
+    let reply = answer(&state, question, &args(request), (1, "default"), Protocol::Resp2).await;
     String::from_utf8(reply).expect("replies in tests are text")
 }
 
@@ -200,7 +200,8 @@ async fn config_set_changes_all_of_its_settings_here_and_on_every_shard() {
     let (state, mut seen) = fixture(&[Manner::Answers, Manner::Answers]).state();
     let request = args("CONFIG SET maxclients 50 TIMEOUT 60 slowlog_max_len 7 save");
     let request = [request, vec![Vec::new()]].concat();
-    let answer = answer(&state, Question::ConfigSet, &request, 1, Protocol::Resp2).await;
+    let answer =
+        answer(&state, Question::ConfigSet, &request, (1, "default"), Protocol::Resp2).await;
     assert_eq!(answer, b"+OK\r\n");
     let config = state.config();
     assert_eq!((config.proxy_max_clients, config.slowlog_max_len), (50, 7));
@@ -241,7 +242,9 @@ async fn config_set_changes_nothing_when_one_setting_is_wrong() {
         ("CONFIG SET maxclients 50 timeout", "-ERR syntax error\r\n"),
     ] {
         let (state, mut seen) = fixture(&[Manner::Answers]).state();
-        let answer = answer(&state, Question::ConfigSet, &args(request), 1, Protocol::Resp2).await;
+        let answer =
+            answer(&state, Question::ConfigSet, &args(request), (1, "default"), Protocol::Resp2)
+                .await;
         assert_eq!(String::from_utf8_lossy(&answer), error, "{request}");
         assert_eq!(state.config().proxy_max_clients, 10_000, "{request}");
         assert!(seen.try_recv().is_err(), "{request}: a shard was told");
@@ -268,7 +271,8 @@ async fn config_set_refuses_more_clients_than_the_limit_on_open_files_allows() {
     setrlimit(Resource::Nofile, lowered).expect("a lower limit is allowed");
     let (state, mut seen) = fixture(&[Manner::Answers]).state();
     let request = args("CONFIG SET MaxClients 1000000");
-    let answer = answer(&state, Question::ConfigSet, &request, 1, Protocol::Resp2).await;
+    let answer =
+        answer(&state, Question::ConfigSet, &request, (1, "default"), Protocol::Resp2).await;
     let start = format!(
         "-ERR CONFIG SET failed (possibly related to argument 'MaxClients') - the limit on open \
          files is {current}, and "
@@ -299,7 +303,7 @@ async fn resetstat_reaches_every_shard() {
     let (state, mut seen) = fixture(&[Manner::Answers, Manner::Answers]).state();
     let request = args("CONFIG RESETSTAT");
     assert_eq!(
-        answer(&state, Question::ConfigResetStat, &request, 1, Protocol::Resp2).await,
+        answer(&state, Question::ConfigResetStat, &request, (1, "default"), Protocol::Resp2).await,
         b"+OK\r\n"
     );
     assert_eq!(seen.recv().await, Some((0, Seen::StatsReset)));
@@ -339,7 +343,7 @@ async fn slowlog_reset_reaches_every_shard() {
     let (state, mut seen) = fixture(&[Manner::Answers, Manner::Answers]).state();
     let request = args("SLOWLOG RESET");
     assert_eq!(
-        answer(&state, Question::SlowlogReset, &request, 1, Protocol::Resp2).await,
+        answer(&state, Question::SlowlogReset, &request, (1, "default"), Protocol::Resp2).await,
         b"+OK\r\n"
     );
     assert_eq!(seen.recv().await, Some((0, Seen::SlowlogReset)));

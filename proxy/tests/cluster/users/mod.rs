@@ -1,7 +1,10 @@
 //! The users of the metadata group hold on every proxy.
 
 mod limits;
+mod revocation;
 mod rules;
+mod secrets;
+mod setups;
 
 use crate::bed::{Bed, json};
 use codis_proto::meta::v1 as pb;
@@ -214,7 +217,10 @@ fn nothing_shows_a_password_and_a_restore_names_the_users_that_need_one() {
     fs::remove_dir_all(member.data_dir()).expect("it has data");
     member.restart();
     let restore = format!("meta restore {backup} --confirm");
-    eventually("it is restored", || bed.admin.try_run(&restore).code == Some(0));
+    eventually("it is restored", || {
+        let ran = bed.admin.try_run(&restore);
+        ran.code == Some(0) && (ran.out + &ran.err).contains("default (session_auth), shop")
+    });
     let is_named = || bed.admin.try_run("status").out.contains("backups hold none: shop");
     assert!(is_named());
     bed.proxies[0].restart();

@@ -69,7 +69,8 @@ pub(super) async fn restore(
     let notes = [problem!(BackupAge { minutes }), problem!(BackupLostProxies {})];
     let doubts = serving.node.read_stale(|state| {
         let of_users = super::users::problems(state.data(), &api::Proxies::default());
-        Vec::from_iter(problems::doubts(state.data()).into_iter().chain(of_users))
+        let admitted = super::users::admitted_by_restore(state.data());
+        Vec::from_iter(problems::doubts(state.data()).into_iter().chain(of_users).chain(admitted))
     });
     let doubts = doubts.await?;
     Ok(change::changed(&outcome).with_notes(notes).with_notes(doubts))

@@ -125,6 +125,7 @@ macro_rules! calls {
             type BackupStream = BoxStream<api::BackupChunk>;
 
             $(async fn $method(&self, request: Request<$request>) -> Answer<$reply> {
+                super::viewer::check(&request, stringify!($method))?;
                 $route!(self, request, $method, $answer)
             })+
         }

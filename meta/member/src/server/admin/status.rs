@@ -108,6 +108,7 @@ async fn of(
     let of_backups = super::data_backups::problems(&status);
     let mut found = [serving.counters.news(), serving.servers.news(), found, of_backups].concat();
     found.extend(problems::unresolved(&status, serving.servers.names().failures()));
+    found.extend(serving.certificates.problems(member.id, &status));
     let problems = problems::of(&status, found, troubles);
     Ok(with_problems(status, problems))
 }

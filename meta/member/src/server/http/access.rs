@@ -17,37 +17,13 @@ use base64::prelude::BASE64_STANDARD;
 use codis_problems::{Problem, problem};
 
 use crate::auth::Guard;
-use crate::server::accept;
 use crate::server::live::MEMBER_HEADER;
 use crate::server::serving::Services;
 use crate::server::tries::PasswordCheck;
+use crate::server::{accept, viewer};
 
 /// How many hours a session is valid.
 const SESSION_HOURS: u64 = 12;
-
-/// The calls of `admin.proto` that a read-only login may make. They change nothing, and cost
-/// little.
-const READS: [&str; 19] = [
-    "FindProxies",
-    "GetBackups",
-    "GetHistory",
-    "GetMembers",
-    "GetMoves",
-    "GetPlacement",
-    "GetServer",
-    "GetSettings",
-    "GetShape",
-    "GetStatus",
-    "ListBackups",
-    "ListGroups",
-    "ListProxies",
-    "ListSentinels",
-    "ListSlots",
-    "ListUsers",
-    "LocateKey",
-    "SuggestPlacement",
-    "Watch",
-];
 
 /// The header with which `codis-fe` marks the request of a client on another machine.
 pub const REMOTE_HEADER: &str = "codis-remote-client";
@@ -190,7 +166,7 @@ pub(super) async fn with_password(
                 .into_response();
         }
         let method = request.uri().path().strip_prefix("/api/admin/");
-        if request.method() != Method::GET && !method.is_some_and(|name| READS.contains(&name)) {
+        if request.method() != Method::GET && !method.is_some_and(viewer::may_call) {
             return Denial(StatusCode::FORBIDDEN, problem!(ReadOnly {}).into()).into_response();
         }
     }

@@ -68,6 +68,7 @@ fn write_process(page: &mut Page) {
 async fn write_member(page: &mut Page, serving: &Serving) -> Result<(), Gone> {
     let status = serving.node.status().await?;
     let counts = serving.node.read_stale(|state| count(state.data())).await?;
+    codis_service::tls::Validity::write(&(serving.certificates.own)(), page);
     write_raft(page, &status);
     write_state(page, &counts);
     let streams = serving.links.count();

@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use codis_problems::{Problem, problem};
 use codis_proto::link::v1::{
-    AclLogEntry, CrossSlot, Done, Former, MemberMessage, ProxyMessage, ReadAclLog, Stats,
-    member_message, order, proxy_message,
+    AclLogEntry, CrossSlot, Done, Former, KillClients, MemberMessage, ProxyMessage, ReadAclLog,
+    Stats, member_message, order, proxy_message,
 };
 use codis_proto::meta::v1 as pb;
 use codis_state::version::{V1, V5, V6};
@@ -89,7 +89,7 @@ pub(super) struct Links {
     roster: Arc<Roster>,
     limits: Arc<limits::Divider>,
     /// One client at a time reads ACL LOG, so that proxies have room for the orders of backups.
-    acl_log: Mutex<()>,
+    client_order: Mutex<()>,
     stand: watch::Sender<Stand>,
 }
 
@@ -109,7 +109,7 @@ impl Links {
             scripts: Arc::default(),
             roster: Arc::default(),
             limits: Arc::default(),
-            acl_log: Mutex::default(),
+            client_order: Mutex::default(),
             stand: watch::Sender::new(Stand::Follows),
         });
         links.feed.install(&node.topology().borrow());
@@ -178,12 +178,25 @@ impl Links {
 
     /// The entries of ACL LOG of all connected proxies that have one.
     pub(super) async fn acl_log(&self, read: ReadAclLog) -> Result<Vec<AclLogEntry>, Status> {
-        let (_one, protocols) = (self.acl_log.lock().await, self.protocols());
+        let (_one, protocols) = (self.client_order.lock().await, self.protocols());
         let tokens = protocols.iter().filter(|(_, protocol)| **protocol >= V5).map(|it| it.0);
         let ask = |token| self.outcome(token, order::What::ReadAclLog(read), ANSWER_TIMEOUT);
         let all: Result<Vec<Done>, Status> =
             join_all(tokens.map(String::as_str).map(ask)).await.into_iter().collect();
         Ok(all?.into_iter().flat_map(|done| done.acl_log).collect())
+    }
+
+    /// Closes clients on the proxies with these tokens, and returns how many.
+    pub(super) async fn kill_clients(
+        &self,
+        tokens: &[String],
+        kill: &KillClients,
+    ) -> Result<u64, Status> {
+        let _one = self.client_order.lock().await;
+        let order =
+            |token| self.outcome(token, order::What::KillClients(kill.clone()), ANSWER_TIMEOUT);
+        let all = join_all(tokens.iter().map(String::as_str).map(order)).await;
+        all.into_iter().map(|done| Ok(done?.killed)).sum()
     }
 
     /// A function library with checks, which only proxies can write. `None` if it cannot have any.

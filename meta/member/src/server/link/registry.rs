@@ -218,6 +218,7 @@ impl Registry {
                 overloads: stats.overloads.clone(),
                 unresolved_names: stats.unresolved_names.clone(),
                 unreached_admin_addrs: stats.unreached_admin_addrs.clone(),
+                certificates: stats.certificates.clone(),
                 users: stats.users.clone(),
                 configured_users: stats.configured_users.clone(),
                 ..*stats

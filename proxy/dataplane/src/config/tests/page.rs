@@ -51,13 +51,18 @@ fn row(key: &Key) -> String {
     let (_, default) = defaults.find(key.name).expect("a row of the table");
     let range = (key.limits)().map(|limits| format!(" Allowed: {limits}.")).unwrap_or_default();
     let meaning = markdown((key.doc.concat() + &range).trim());
-    let change = if key.change == Change::Live { "yes" } else { "restart" };
+    let change = match (key.change, key.class) {
+        (Change::Live, codis_service::config::Class::Tuning) => "yes",
+        (Change::Live, _) => "operator",
+        _ => "restart",
+    };
     format!("| `{}` | {meaning} | `{}` | {change} |", key.name, default.written())
 }
 
 /// The setting of a row in one of the generated tables.
 fn key_of(line: &str) -> Option<&str> {
-    let is_generated = line.ends_with("| yes |") || line.ends_with("| restart |");
+    let is_generated =
+        ["| yes |", "| operator |", "| restart |"].iter().any(|end| line.ends_with(end));
     let (name, _) = line.strip_prefix("| `").filter(|_| is_generated)?.split_once('`')?;
     // Keys of sections are not in the table of settings.
     (!name.contains('.')).then_some(name)

@@ -182,7 +182,8 @@ pub(crate) fn ask(core: &mut Core, call: Call<'_>, question: Question) -> Flow {
     let sequence = target.sequence();
     let (client, protocol) = (target.client, target.protocol);
     let args = (0..request.len()).map(|i| request.arg(i).to_vec()).collect();
-    core.effects.push(Effect::Ask { session, client, sequence, question, args, protocol });
+    let user = core.user(session).name().to_owned();
+    core.effects.push(Effect::Ask { user, session, client, sequence, question, args, protocol });
     Flow::Next
 }
 

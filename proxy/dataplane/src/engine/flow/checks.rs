@@ -70,12 +70,12 @@ impl Engine {
             return Some(self.core.reject(session, id, text));
         }
         if flags.contains(Flags::CHECKED_USER) {
-            // New rules apply from the next request on. This one may have taken something already.
-            let refused = match self.has_begun(session) {
-                true => None,
-                false => self.forbid(call),
-            };
-            if let Some(flow) = refused.or_else(|| self.core.act_as_user(session, id)) {
+            if self.has_begun(session) {
+                self.revoke_wait(call);
+            } else if let Some(flow) = self.forbid(call) {
+                return Some(flow);
+            }
+            if let Some(flow) = self.core.act_as_user(session, id) {
                 return Some(flow);
             }
             self.handle_events();
@@ -224,15 +224,38 @@ impl Engine {
     pub(super) fn forbid(&mut self, call: Call<'_>) -> Option<Flow> {
         let Call { session, id, request } = call;
         let user = self.core.user(session);
-        let mut denied = user.check(id, request).err();
-        if id == ids::EXEC && denied.is_none() {
-            // The rules may have changed since the commands were queued.
-            self.transactions.queued_requests(session, |id, request| {
-                denied = denied.take().or_else(|| user.check(id, request).err());
-            });
+        if let Err(denied) = user.check(id, request) {
+            let text = acl::note_denied(&mut self.core, session, &denied);
+            return Some(self.refuse(session, id, &text));
         }
-        let text = acl::note_denied(&mut self.core, session, &denied?);
-        Some(self.refuse(session, id, &text))
+        if id == ids::EXEC {
+            self.forbid_queued(session);
+        }
+        None
+    }
+
+    /// The rules may have changed since requests were queued. As in Redis, the others still run.
+    fn forbid_queued(&mut self, session: SessionId) {
+        let (user, mut all) = (self.core.user(session), Vec::new());
+        self.transactions.queued_requests(session, |id, request| {
+            all.push(user.check(id, request).err());
+        });
+        if all.iter().any(Option::is_some) {
+            let mut error = |denied| acl::note_denied(&mut self.core, session, &denied);
+            let errors = all.into_iter().map(|denied| denied.map(&mut error)).collect();
+            self.transactions.refuse_queued(session, errors);
+        }
+    }
+
+    /// Ends a blocked request that is forbidden by now. It still returns what it has taken.
+    fn revoke_wait(&mut self, Call { session, id, request }: Call<'_>) {
+        if self.blocking.has_request(session)
+            && let Err(denied) = self.core.user(session).check(id, request)
+            && self.core.sessions[session].flags.raise(Flags::REVOKED)
+            && self.blocking.release_wait(&mut self.core, session, true)
+        {
+            acl::note_denied(&mut self.core, session, &denied);
+        }
     }
 
     /// The commands that a request would run on servers.

@@ -122,6 +122,7 @@ async fn operators_see_the_state_of_the_link_and_cannot_bypass_the_group_with_fi
     let (question, args) = (Question::Info, vec![b"INFO".to_vec(), b"meta".to_vec()]);
     let protocol = codis_dataplane::resp::Protocol::Resp2;
     running.say(ControlMessage::Ask(Ask {
+        user: "default".into(),
         shard,
         session,
         client,

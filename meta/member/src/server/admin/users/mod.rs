@@ -1,6 +1,7 @@
 //! The calls about users. [`declared`] has those of `apply` and `export`.
 
 pub(in crate::server) mod declared;
+mod edits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,7 +92,18 @@ pub(super) fn problems(data: &pb::State, proxies: &api::Proxies) -> Vec<Problem>
     locked.into_iter().chain(twice).collect()
 }
 
-/// Stores a change, and waits until every proxy that may serve clients has it.
+/// Whom a state that was just restored lets in. Revocations since its backup are lost.
+pub(super) fn admitted_by_restore(data: &pb::State) -> Option<Problem> {
+    let own = data.users.iter().filter(|(_, user)| user.enabled).map(|(name, user)| {
+        if user.no_password { format!("{name} (nopass)") } else { name.clone() }
+    });
+    let default = (!data.users.contains_key(DEFAULT)).then(|| format!("{DEFAULT} (session_auth)"));
+    let users = Vec::from_iter(default.into_iter().chain(own)).join(", ");
+    (!users.is_empty()).then(|| problem!(BackupAdmitsUsers { users }))
+}
+
+/// Stores a change, and waits until every proxy that may serve clients has it. A proxy that is
+/// not connected is awaited only if the change takes something away.
 pub(super) async fn change(
     serving: &Serving,
     request: Request<api::ChangeUsersRequest>,
@@ -100,13 +112,26 @@ pub(super) async fn change(
     let (call, mut change) = (call.unwrap_or_default(), change.unwrap_or_default());
     change.edits.iter_mut().for_each(|edit| hash_passwords(&mut edit.rules));
     check(serving, &change).await?;
+    let (stored, proxies) = read(serving).await?;
+    let configured = configured(&proxies);
+    let grants = |edit: &pb::UserEdit| match stored.get(&edit.name) {
+        Some(user) => edits::only_grants(edit, user),
+        // The file of a lost proxy may define it.
+        None => !configured.contains_key(&edit.name) && edits::has(edit, "on"),
+    };
+    // Every proxy has a default user, also one that has never heard of the product's.
+    let only_grants =
+        change.remove.is_empty() && change.edits.iter().all(|it| it.name != DEFAULT && grants(it));
     let names: Vec<String> = change.edits.iter().map(|edit| edit.name.clone()).collect();
     let deadline = deadline::of_change(&metadata);
     let outcome = change::make(serving, &call, Change::UsersChange(change), deadline).await?;
     let mut changed = change::changed(&outcome);
     if call.wait_ms > 0 {
         let until = deadline.min(Instant::now() + Duration::from_millis(call.wait_ms));
-        changed.proxies_waiting = waiting::for_running(&serving.node, changed.epoch, until).await?;
+        changed.proxies_waiting = match only_grants {
+            true => waiting::for_proxies(&serving.node, changed.epoch, until).await?,
+            false => waiting::for_running(&serving.node, changed.epoch, until).await?,
+        };
     }
     let behind = changed.proxies_waiting.clone();
     let notes = serving.node.read_stale(move |state| notes(state.data(), &names, &behind)).await?;
@@ -235,8 +260,9 @@ fn refuse_surprises(
     }
     let is_surprise = |edit: &&pb::UserEdit| {
         let is_configured = edit.name == DEFAULT || configured.contains_key(&edit.name);
-        let is_whole = edit.rules.iter().any(|rule| rule.eq_ignore_ascii_case("reset"));
-        is_configured && !stored.contains_key(&edit.name) && !is_whole
+        is_configured
+            && !stored.contains_key(&edit.name)
+            && !edits::stands_alone(edit, configured.contains_key(&edit.name))
     };
     change.edits.iter().find(is_surprise).map_or(Ok(()), |pb::UserEdit { name, .. }| {
         Err(format!(

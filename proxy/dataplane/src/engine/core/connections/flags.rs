@@ -91,6 +91,8 @@ bitflags::bitflags! {
         const PACED = 1 << 40;
         /// It has asked for the debugger of scripts.
         const DEBUGS = 1 << 41;
+        /// Its user has lost the permission for the request in which it is blocked.
+        const REVOKED = 1 << 42;
     }
 }
 

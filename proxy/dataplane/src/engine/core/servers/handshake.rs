@@ -60,15 +60,18 @@ fn fence_value(reply: &[u8]) -> Option<&str> {
 /// Writes the handshake's requests and returns how many replies to expect.
 fn greet(
     target: &mut Backend,
-    auth: &[u8],
+    (user, auth): (&[u8], &[u8]),
     name: &[u8],
     (asks_run, asks_users): (bool, bool),
 ) -> u8 {
     let mut count = 0;
     let greeting = &mut target.handshake.greeting;
     greeting.clear();
-    if !auth.is_empty() {
-        write::request(greeting, &[b"AUTH", auth]);
+    if !auth.is_empty() || !user.is_empty() {
+        match user {
+            [] => write::request(greeting, &[b"AUTH", auth]),
+            user => write::request(greeting, &[b"AUTH", user, auth]),
+        }
         count += 1;
     }
     if target.role == Role::Controller {
@@ -207,9 +210,10 @@ impl Core {
         let is_checked = is_standby || !self.is_cut_off && is_name(&target.address);
         let expected = group.and_then(|it| it.tenure.process).filter(|_| is_checked);
         let asks_users = self.settings.follows_group && target.role != Role::Controller;
-        let missing = greet(target, auth, name.as_bytes(), (asks_run, asks_users));
+        let login = (self.settings.config.backend_user.as_bytes(), auth);
+        let missing = greet(target, login, name.as_bytes(), (asks_run, asks_users));
         target.handshake.greeted_run = Box::default();
-        let to_hello = missing - u8::from(!auth.is_empty());
+        let to_hello = missing - u8::from(!auth.is_empty() || !login.0.is_empty());
         // The purpose of the connection may change while the replies arrive.
         target.handshake.greeted = Greeted {
             fence: fence_place(target),

@@ -10,7 +10,7 @@
 use super::{Blocked, Blocking, State, Waiting};
 use crate::command::ids;
 use crate::engine::core::connections::answers::UNBLOCKED;
-use crate::engine::core::{Core, Kind, Lane};
+use crate::engine::core::{Core, Flags, Kind, Lane};
 use crate::engine::features::blocking::is_sent;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{encode, write};
@@ -186,6 +186,9 @@ pub(crate) fn on_unblock_lost(core: &mut Core, about: BackendId) {
 pub(super) fn nothing(core: &Core, session: SessionId, error: bool) -> Vec<u8> {
     let mut reply = Vec::new();
     match error {
+        true if core.sessions[session].flags.contains(Flags::REVOKED) => {
+            write::error(&mut reply, "NOPERM this user has lost the permissions for this command");
+        }
         true => write::error(&mut reply, UNBLOCKED),
         false => write::null_array(&mut reply, core.sessions[session].protocol),
     }

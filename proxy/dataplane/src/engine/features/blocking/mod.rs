@@ -448,6 +448,9 @@ impl Blocking {
     /// Ends the session's blocking request, whatever its state.
     pub(crate) fn stop_waiting(&mut self, core: &mut Core, session: SessionId) {
         let Some(blocked) = self.requests.remove(&session) else { return };
+        if let Some(target) = core.sessions.get_mut(session) {
+            target.flags.remove(Flags::REVOKED);
+        }
         if let State::Several(several) = &blocked.state {
             self.leave_lines(core, session, several.may_leave_something());
         }

@@ -63,6 +63,7 @@ impl Trackers {
         self.sought.insert(session, Sought { client, found: None });
         target.stall = Stall::Answer;
         core.effects.push(Effect::Ask {
+            user: String::new(),
             session,
             client: target.client,
             // The request has no sequence in its session yet. It runs again when the reply has

@@ -159,7 +159,7 @@ pub(super) fn join(
     let mut joined = Vec::with_capacity(queue.len());
     for queued in queue {
         joined.push(match queued {
-            Queued::After(_) => continue,
+            Queued::After(_) | Queued::Refused(_) => continue,
             // Each part has a reply to it.
             Queued::Select { .. } => (0..count).fold(Vec::new(), |_, part| next(part)),
             Queued::Server { .. } => match runners.next() {
@@ -210,7 +210,7 @@ impl Transactions {
         }
         let takes_values = |queued: &Queued| match queued {
             Queued::Server { command, .. } => lending::is_served(*command),
-            Queued::Select { .. } | Queued::After(_) => false,
+            Queued::Select { .. } | Queued::After(_) | Queued::Refused(_) => false,
         };
         let lends = transaction.queue.iter().any(takes_values);
         let (mut keys, mut changes) = (Vec::new(), Changes::default());

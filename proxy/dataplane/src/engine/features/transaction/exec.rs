@@ -249,7 +249,7 @@ impl Transactions {
                     let number = database.to_string();
                     core.push_swallowed(backend, ids::MULTI, &[b"SELECT", number.as_bytes()]);
                 }
-                Queued::After(_) => {}
+                Queued::After(_) | Queued::Refused(_) => {}
             }
         }
         self.send_exec(core, session, backend, transaction);
@@ -364,6 +364,7 @@ impl Transactions {
                 Queued::Select { database } => {
                     Step::Select(database, elements.next().unwrap_or_default())
                 }
+                Queued::Refused(error) => Step::Element(error),
                 Queued::After(bytes) => Step::Work(Later::Run(bytes)),
             });
         }

@@ -96,6 +96,8 @@ enum Queued {
     Select { database: u16 },
     /// A request that the proxy runs after the server has answered.
     After(Vec<u8>),
+    /// The error for a request that its user has lost the permission for.
+    Refused(Vec<u8>),
 }
 
 /// A request queued for servers, parsed again.
@@ -175,7 +177,7 @@ impl Transaction {
         let mut progress = Progress::default();
         for queued in &self.queue {
             match *queued {
-                Queued::After(_) => {}
+                Queued::After(_) | Queued::Refused(_) => {}
                 Queued::Select { database } => {
                     now_in = database;
                     take(Item::Select(database));
@@ -199,7 +201,7 @@ impl Transaction {
     fn commands(&self) -> impl Iterator<Item = CommandId> + Clone {
         self.queue.iter().filter_map(|queued| match queued {
             Queued::Server { command, .. } => Some(*command),
-            Queued::Select { .. } | Queued::After(_) => None,
+            Queued::Select { .. } | Queued::After(_) | Queued::Refused(_) => None,
         })
     }
 
@@ -211,7 +213,10 @@ impl Transaction {
         elements: &mut [Vec<u8>],
         process: impl Fn(usize) -> Process,
     ) {
-        let sent = self.queue.iter().filter(|queued| !matches!(queued, Queued::After(_)));
+        let sent = self
+            .queue
+            .iter()
+            .filter(|queued| !matches!(queued, Queued::After(_) | Queued::Refused(_)));
         let replies = sent.zip(elements).filter(|(it, _)| matches!(it, Queued::Server { .. }));
         for (index, (_, reply)) in replies.enumerate() {
             if let Some(tag) = self.walks.get(&index) {

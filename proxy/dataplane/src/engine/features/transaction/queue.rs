@@ -10,6 +10,7 @@ use crate::ids::SessionId;
 use crate::resp::encode;
 use crate::resp::request::strict_integer;
 use crate::slots;
+use std::mem::take;
 
 impl Transaction {
     /// Adds a request for servers.
@@ -22,6 +23,34 @@ impl Transaction {
 }
 
 impl Transactions {
+    /// Puts errors in the places of queued requests, by their indexes among those for servers.
+    pub(crate) fn refuse_queued(&mut self, session: SessionId, errors: Vec<Option<String>>) {
+        let Some(transaction) = self.open.get_mut(&session) else { return };
+        let (bytes, walks) = (take(&mut transaction.bytes), take(&mut transaction.walks));
+        let (mut errors, mut start) = (errors.into_iter().enumerate(), 0);
+        let late = transaction.late.take();
+        transaction.requests = 0;
+        for queued in take(&mut transaction.queue) {
+            let Queued::Server { command, end } = queued else {
+                transaction.queue.push(queued);
+                continue;
+            };
+            match errors.next().unwrap_or_default() {
+                (_, Some(error)) => transaction.queue.push(Queued::Refused(encode::error(&error))),
+                (index, None) => {
+                    let place = transaction.requests;
+                    transaction.walks.extend(walks.get(&index).map(|tag| (place, *tag)));
+                    transaction.add(command, &bytes[start..end]);
+                }
+            }
+            start = end;
+        }
+        transaction.late = late;
+        // So the slots are found again, from the requests that remain.
+        (transaction.slots, transaction.has_keyless) =
+            (Default::default(), transaction.requests > 0);
+    }
+
     /// Queues a request after MULTI. Returns `None` if the request has to run immediately.
     pub(crate) fn queue(&mut self, core: &mut Core, call: Call<'_>) -> Option<Flow> {
         let Call { session, id, .. } = call;
@@ -90,7 +119,7 @@ impl Transactions {
     }
 
     fn queue_by_keys(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
-        let mut keys = std::mem::take(&mut core.keys);
+        let mut keys = take(&mut core.keys);
         keys.clear();
         let flow = match command::keys(call.id, call.request, &mut keys) {
             Ok(()) => self.queue_keys(core, call, &keys),
