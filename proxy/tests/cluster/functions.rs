@@ -205,3 +205,23 @@ fn an_export_and_a_released_server_have_the_clients_own_code() {
         assert_eq!(listed.items()[0].items().last(), Some(&Value::bulk(LIBRARY)));
     }
 }
+
+#[test]
+fn a_user_who_may_call_one_function_or_only_eval_gets_the_checks_too() {
+    let Some(bed) = start() else { return };
+    let mut client = bed.proxies[0].client();
+    assert_eq!(client.call(&["FUNCTION", "LOAD", LIBRARY]).text(), "shop");
+    bed.admin.run("user set app on nopass ~shop:* +fcall|put +eval +set");
+    assert_eq!(client.run("AUTH app any"), Value::ok());
+    assert_eq!(put(&mut client, 1).error(), None);
+    assert!(is_refused(&put(&mut client, 2)));
+    for line in ["FCALL read 0", "FCALL __codis_put 0", "FCALL_RO put 0", "EVALSHA 0 0"] {
+        assert!(client.run(line).error().is_some_and(|it| it.starts_with("NOPERM")), "{line}");
+    }
+    // The second call is sent with its digest.
+    let script = "return redis.call('set', ARGV[1] .. ARGV[2]:lower(), 'v')";
+    for _ in 0..2 {
+        let request = ["EVAL", script, "1", &key_on(1, "shop:a"), &key_on(1, "shop:b"), ""];
+        assert_eq!(client.call(&request), Value::ok());
+    }
+}

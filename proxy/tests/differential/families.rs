@@ -259,6 +259,9 @@ pub const TEMPLATES: &[&str] = &[
     "^EVAL_RO <script1> 1 <any> <val>",
     "^EVALSHA <sha> 1 <str>",
     "^FCALL nosuch 1 <str>",
+    "^MULTI ; EVAL <script1> 1 <any> <val> ; TYPE <same> ; EXEC",
+    "^MULTI ; MGET { <str> } ; SINTERCARD 2 <set> <set> ; EVAL <script1> 1 <any> <val> ; PING ; EXEC",
+    "^WATCH <str> ; EVAL <script1> 1 <str> <val> ; MULTI ; EVAL <script1> 1 <str> <val> ; EXEC",
     "^SCRIPT LOAD <script1>",
     "^SCRIPT EXISTS <sha>",
     // Commands for all servers.

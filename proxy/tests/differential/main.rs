@@ -23,18 +23,26 @@ mod grammar;
 mod world;
 
 use codis_testbed::{env_number, first_seed, sized};
+use world::{Rules, World};
 
 /// The test stops after this many differences.
 const DIFFERENCES_MAX: usize = 10;
 
 #[test]
 fn the_proxy_answers_as_one_redis_does() {
+    compare(World::start(Rules::None), sized(10_000, 50_000));
+}
+
+#[test]
+fn rules_that_allow_all_these_requests_change_no_reply() {
+    compare(World::start(Rules::Restricted), sized(5_000, 50_000));
+}
+
+fn compare(mut world: World, commands: usize) {
     let first = first_seed();
-    let commands =
-        env_number("CODIS_DIFFERENTIAL_COMMANDS").map_or(sized(10_000, 50_000), |n| n as usize);
+    let commands = env_number("CODIS_DIFFERENTIAL_COMMANDS").map_or(commands, |n| n as usize);
     println!("{commands} commands with SEED={first}");
 
-    let mut world = world::World::start();
     let generator = generate::Generator::new(&world.commands());
     let mut differences = Vec::new();
     let mut done = 0;

@@ -28,11 +28,23 @@ const WALK_STEPS_MAX: usize = 10_000;
 /// The databases that commands may have changed.
 const DATABASES: [&str; 3] = ["1", "15", "0"];
 
+/// The rules of the proxy's default user. That of the single server has none.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Rules {
+    None,
+    /// One unused command is forbidden. Scripts then take other connections, so there are more.
+    Restricted,
+}
+
+const RESTRICTED: &str = "users = [{ name = 'default', no_password = true, commands = '+@all \
+                          -shutdown', keys = ['*'], channels = ['*'] }]";
+
 /// The compared programs, and the connections to them.
 pub struct World {
     tested: Client,
     reference: Client,
     dump: Vec<u8>,
+    rules: Rules,
     /// Whether the server has the version whose error texts the proxy uses.
     same_words: bool,
     /// Whether it has the version whose descriptions of commands the proxy uses.
@@ -43,11 +55,12 @@ pub struct World {
 }
 
 impl World {
-    pub fn start() -> Self {
+    pub fn start(rules: Rules) -> Self {
         let backends = [Redis::start(), Redis::start()];
         let addresses: Vec<String> = backends.iter().map(Redis::address).collect();
         let binary = Path::new(env!("CARGO_BIN_EXE_codis-proxy"));
-        let proxy = Proxy::start(&ProxyOptions::over(binary, &addresses));
+        let users = if rules == Rules::Restricted { RESTRICTED } else { "" };
+        let proxy = Proxy::start(&ProxyOptions::over(binary, &addresses).set(users));
         let redis = Redis::start();
         let mut reference = redis.client();
         reference.call(&["SET", "dumped", "value"]);
@@ -71,7 +84,7 @@ impl World {
             );
         }
         let tested = proxy.client();
-        Self { tested, reference, dump, same_words, same_help, proxy, redis, backends }
+        Self { tested, reference, dump, rules, same_words, same_help, proxy, redis, backends }
     }
 
     /// The names of the server's commands.
@@ -91,6 +104,11 @@ impl World {
         }];
         while calls.len() < SEQUENCE_LEN {
             calls.extend(generator.next(&mut rng, &start, &self.dump));
+            if self.rules == Rules::Restricted && rng.usize(..4) == 0 {
+                let key = rng.choice(crate::arguments::keys(&start)).expect("there are keys");
+                let script = b"return redis.call('TYPE', KEYS[1])";
+                calls.push(Call::exact(&[&b"EVAL"[..], script, b"1", &key]));
+            }
         }
         for database in DATABASES {
             calls.push(Call::exact(&["SELECT", database]));

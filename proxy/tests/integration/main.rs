@@ -38,4 +38,5 @@ mod sort;
 mod tls;
 mod tracking;
 mod transactions;
+mod user_scripts;
 mod users;

@@ -222,8 +222,11 @@ impl Engine {
     /// Applies changed settings. Settings that are read once per connection (passwords, parallel
     /// connections) apply to new connections only.
     pub fn on_settings(&mut self, settings: Settings) {
-        self.core.settings = settings;
+        let before = std::mem::replace(&mut self.core.settings, settings);
         self.on_users();
+        // The names of server users depend on it.
+        let has_new_password = before.product_auth != self.core.settings.product_auth;
+        self.core.renew_logins(|_| has_new_password);
         for (_, session) in self.core.sessions.iter_mut() {
             session.window.limit(self.core.settings.session_requests_max);
         }

@@ -9,19 +9,12 @@ use sha2::{Digest, Sha256};
 
 /// Commands that the proxy itself sends on a connection of such a user. Scripts cannot misuse them:
 /// except for PING, EXISTS, TIME and COMMAND GETKEYS, they are not allowed in scripts.
-const ALWAYS: [&str; 11] = [
-    "+multi",
-    "+exec",
-    "+discard",
-    "+watch",
-    "+unwatch",
-    "+client",
-    "+script|load",
-    "+command|getkeys",
-    "+ping",
-    "+exists",
-    "+time",
-];
+const ALWAYS: [&str; 8] =
+    ["+multi", "+exec", "+client", "+script|load", "+command|getkeys", "+ping", "+exists", "+time"];
+
+/// The proxy has checked the client's call, and may send it with another command or function.
+/// Scripts cannot make such calls.
+const CALLS: [&str; 6] = ["+eval", "+evalsha", "+eval_ro", "+evalsha_ro", "+fcall", "+fcall_ro"];
 
 /// Commands that delete the reserved keys or move them to another database, regardless of the key
 /// patterns.
@@ -46,6 +39,14 @@ pub struct Rules {
     /// Whether the server must accept them. If it refuses, scripts would have more permissions than
     /// they should. A rule that is not needed is refused only by a server without that command.
     pub needed: bool,
+}
+
+impl ServerUser {
+    /// The rule that adds its password.
+    #[must_use]
+    pub fn password_rule(&self) -> String {
+        format!("#{}", hex(&Sha256::digest(&self.password)))
+    }
 }
 
 impl Rules {
@@ -87,7 +88,8 @@ impl Permissions {
         let mut words = vec![b"resetchannels".to_vec()];
         words.extend(self.patterns_at_servers());
         let sort = self.reads_all_keys().then_some("%R~*");
-        words.extend(sort.into_iter().chain(self.commands.rules()).chain(NEVER).map(Vec::from));
+        let commands = self.commands.rules().chain(CALLS).chain(NEVER);
+        words.extend(sort.into_iter().chain(commands).map(Vec::from));
         Rules { words: vec![[b"(", &words.join(&b' ')[..], b")"].concat()], needed: false }
     }
 }
@@ -100,7 +102,7 @@ impl User {
             // Servers before Redis 7 cannot forbid a subcommand.
             Rules::one(rule, rule.starts_with('-') && rule.contains('|'))
         });
-        let always = ALWAYS.iter().map(|rule| Rules::one(rule, false));
+        let always = ALWAYS.iter().chain(&CALLS).map(|rule| Rules::one(rule, false));
         let never = NEVER.iter().map(|rule| Rules::one(rule, false));
         let mut words: Vec<Vec<u8>> = vec!["resetchannels".into()];
         words.extend(self.permissions.patterns_at_servers());
@@ -116,8 +118,9 @@ impl User {
         let kind = digest(&[&[product_auth.as_bytes()], &said[..]].concat());
         let name = format!("codis:{}:{}", self.name, &kind[..16]);
         let password = digest(&[b"a user of codis", product_auth.as_bytes(), name.as_bytes()]);
-        let first = ["reset".into(), "on".into(), format!("#{}", hex(&Sha256::digest(&password)))];
-        rules[0].words.splice(0..0, first.map(String::into_bytes));
-        ServerUser { name, password, rules }
+        let mut user = ServerUser { name, password, rules };
+        let first = ["reset".into(), "on".into(), user.password_rule()];
+        user.rules[0].words.splice(0..0, first.map(String::into_bytes));
+        user
     }
 }

@@ -7,14 +7,13 @@ use super::logins::Failures;
 use crate::clients::{CutReason, Port};
 use crate::command::{self, CATEGORIES, Local, LookupError, ids};
 use crate::engine::core::connections::answers::Answer;
-use crate::engine::core::{Backend, Core, Event, Flags, Role};
+use crate::engine::core::{Core, Event, Flags};
 use crate::engine::inspect::acl_log::deny;
-use crate::ids::{BackendId, SessionId};
+use crate::ids::SessionId;
 use crate::resp::request::strict_integer;
 use crate::resp::{Request, encode, write};
 use crate::stats::UserMetrics;
 use crate::users::{DEFAULT, Denied, Permissions, User, Users};
-use std::collections::BTreeSet;
 use std::mem;
 
 /// The default and the maximum length of a password from ACL GENPASS, in bits.
@@ -131,7 +130,6 @@ pub(crate) fn on_client_named(core: &mut Core, session: SessionId, name: &str) {
 }
 
 fn become_user(core: &mut Core, session: SessionId, user: u16) {
-    core.act_as_nobody(session);
     let needs_checks = core.users.get(user).needs_checks();
     core.end_usage(session);
     core.sessions[session].user = user;
@@ -184,40 +182,10 @@ pub(crate) fn take_users(core: &mut Core) -> bool {
             target.flags.insert(Flags::AUTHENTICATED);
         }
     }
-
-    leave_changed_users(core, &before);
+    let (now, password) = (core.users.clone(), core.settings.product_auth.clone());
+    let at_servers = |users: &Users, user: u16| users.get(user).at_servers(&password);
+    core.renew_logins(|user| at_servers(&before, user) != at_servers(&now, user));
     true
-}
-
-/// Replaces the connections that are authenticated as a user whose rules have changed.
-fn leave_changed_users(core: &mut Core, before: &Users) {
-    let at_servers =
-        |users: &Users, user: u16| users.get(user - 1).at_servers(&core.settings.product_auth);
-    let has_changed = |backend: &Backend| {
-        !backend.retired
-            && backend.user != 0
-            && at_servers(before, backend.user) != at_servers(&core.users, backend.user)
-    };
-    let changed = core.backends.iter().filter(|(_, backend)| has_changed(backend));
-    let changed: Vec<BackendId> = changed.map(|(backend, _)| backend).collect();
-    let mut tracking = BTreeSet::new();
-    for backend in changed {
-        // Ending one connection may have removed another.
-        let Some(target) = core.backends.get(backend) else { continue };
-        match target.role {
-            Role::Shared => core.replace(backend, "the rules of its user have changed"),
-            Role::Tracker => tracking.extend(target.lease.lessee),
-            // A session that watches keys on it gets a null reply to EXEC, as if the connection
-            // were lost.
-            Role::Dedicated => core.retire(backend),
-            _ => {}
-        }
-    }
-    for session in tracking {
-        // Its next request waits until the earlier ones have been answered.
-        core.sessions[session].flags.insert(Flags::BEHIND);
-        core.change_lane(session);
-    }
 }
 
 /// Runs ACL and its subcommands.

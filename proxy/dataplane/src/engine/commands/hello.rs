@@ -86,11 +86,6 @@ impl Engine {
             // The watching connection replies in the old protocol.
             self.core.sessions[session].break_watch();
         }
-        if hello.credentials.is_some()
-            && let Some(flow) = self.core.wait_to_change_user(session)
-        {
-            return flow;
-        }
         if self.core.sessions[session].entrance.port != Port::Sentinel
             && let Some(flow) = hello.credentials.and_then(|it| self.await_seat(session, it))
         {

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 pub(crate) enum Event {
     /// A request between MULTI and EXEC was refused.
     Rejected(SessionId),
-    /// A session's requests go to other connections from now on, because its user has changed.
+    /// A session needs new connections for tracking, because the rules of its user have changed.
     LaneChanged(SessionId),
     /// A session has logged in, or has been reset.
     UserChanged(SessionId),

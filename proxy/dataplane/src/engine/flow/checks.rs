@@ -75,10 +75,12 @@ impl Engine {
             } else if let Some(flow) = self.forbid(call) {
                 return Some(flow);
             }
-            if let Some(flow) = self.core.act_as_user(session, id) {
-                return Some(flow);
-            }
             self.handle_events();
+        }
+        if flags.intersects(Flags::CHECKED_USER | Flags::AS_USER)
+            && let Some(flow) = self.choose_login(call)
+        {
+            return Some(flow);
         }
         if flags.contains(Flags::HELD)
             && !self.blocking.is_answered(session)

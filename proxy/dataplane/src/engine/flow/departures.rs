@@ -177,7 +177,10 @@ impl Engine {
         }
         let (slots, core) = (self.slots_concerned(call)?, &mut self.core);
         let (target, mut groups, mut shared) = (&core.sessions[session], Vec::new(), Vec::new());
-        let is_apart = id == ids::EXEC && (target.watches() || slots.only().is_none())
+        // EXEC has yet to choose between the connections of its user and the ordinary ones.
+        let may_change = target.flags.intersects(Flags::CHECKED_USER | Flags::AS_USER);
+        let is_apart = id == ids::EXEC
+            && (target.watches() || slots.only().is_none() || may_change)
             || id.command().route == Route::Blocking
             || request.bytes.len() >= APART_BYTES_MIN
             || target.tracked.is_some();

@@ -133,14 +133,12 @@ impl Engine {
     }
 
     fn auth(&mut self, Call { session, id, request }: Call<'_>) -> Flow {
-        let waits = self.core.wait_to_change_user(session);
-        waits.or_else(|| self.await_seat(session, acl::credentials(request)?)).unwrap_or_else(
-            || {
-                let answer = self.access.auth(&mut self.core, session, request);
-                self.handle_events();
-                self.core.answer(session, id, answer)
-            },
-        )
+        let waits = acl::credentials(request).and_then(|it| self.await_seat(session, it));
+        waits.unwrap_or_else(|| {
+            let answer = self.access.auth(&mut self.core, session, request);
+            self.handle_events();
+            self.core.answer(session, id, answer)
+        })
     }
 
     /// Continues with what follows the header of the reply to EXEC, and runs the queued requests

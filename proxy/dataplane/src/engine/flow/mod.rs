@@ -2,8 +2,8 @@
 //!
 //! - [`input`] parses requests. [`limited`] decides how many, for a user with limits.
 //! - [`dispatch`] looks up the command and passes the request to the feature that runs it, or to
-//!   the server of its key. [`checks`] comes before that for some sessions. [`keys`] is for
-//!   requests with several keys.
+//!   the server of its key. [`checks`] comes before that for some sessions, with [`login`] for
+//!   those of restricted users. [`keys`] is for requests with several keys.
 //! - [`replies`] finds the end of each reply and passes it to the session. [`owners`] passes other
 //!   replies to the feature that asked.
 //! - [`large`] moves large values without copying them, and [`relay`] without reading them.
@@ -22,6 +22,7 @@ mod input;
 mod keys;
 pub(super) mod large;
 mod limited;
+mod login;
 mod owners;
 mod ports;
 pub(super) mod relay;

@@ -102,20 +102,6 @@ fn a_divided_transaction_is_checked_for_what_further_moves_would_break() {
 }
 
 #[test]
-fn a_restricted_user_s_transaction_with_a_script_needs_one_server() {
-    for (slots, refused) in [(&[][..], 0), (&[("app:2", ON_B)], 1)] {
-        let mut rig = Rig::of_user("+@all");
-        rig.change(2, slots);
-        rig.runs(&["MULTI", "EVAL x 1 app:1", "SET app:2 1", "EXEC"]);
-        let kinds = rig.engine.stats().cross_slots;
-        assert!(matches!(&kinds[..], [kind] if kind.refused == refused), "{kinds:?}");
-        let replies = rig.replies();
-        assert_eq!(replies.contains("-CROSSSLOT "), refused > 0, "{replies}");
-        assert_eq!(replies.contains("placement add --keys 'app:*'"), refused > 0, "{replies}");
-    }
-}
-
-#[test]
 fn a_client_is_known_by_its_name_or_else_by_its_host() {
     let mut rig = two_servers();
     rig.session = rig.engine.on_client_open(2, "10.1.2.3:4567".parse().ok());

@@ -4,6 +4,7 @@ use super::*;
 use crate::users::Users;
 
 const SCRIPT: &str = "EVAL return(1) 1 app:1";
+const SENT: &str = "*4 $4 EVAL $9 return(1) $1 1 $5 app:1 ";
 
 impl Rig {
     /// The connection that is logged in as the session's user.
@@ -14,7 +15,7 @@ impl Rig {
 }
 
 #[test]
-fn the_first_script_moves_a_restricted_session_to_connections_of_its_user() {
+fn requests_follow_a_script_to_the_connection_of_its_user_only_while_it_is_in_flight() {
     let mut rig = Rig::of_user("+@all");
     let shared = rig.backend("a:1", 0);
     rig.run("GET app:1");
@@ -23,18 +24,60 @@ fn the_first_script_moves_a_restricted_session_to_connections_of_its_user() {
     rig.says(shared, "$-1\r\n");
     rig.turn();
     let acting = rig.acting();
-    assert_eq!(rig.words(acting), "*4 $4 EVAL $9 return(1) $1 1 $5 app:1 ");
+    assert_eq!(rig.words(acting), SENT);
     rig.run("GET app:1");
-    assert_eq!(rig.words(acting), "*2 $3 GET $5 app:1 ", "nothing overtakes the script");
+    rig.run("DBSIZE");
+    assert_eq!(rig.words(acting), "*2 $3 GET $5 app:1 ", "it need not wait for the script");
+    assert_eq!(rig.words(shared), "", "it needs the proxy's permissions, and overtakes nothing");
+    rig.says(acting, "$-1\r\n$-1\r\n");
+    rig.turn();
+    assert!(rig.words(shared).contains("DBSIZE"));
     rig.answer();
-    // Requests that the proxy sends for the session with its own permissions use its own
-    // connections.
-    rig.run("FLUSHALL");
-    assert_eq!(rig.words(acting), "");
+    rig.run(SCRIPT);
     rig.answer();
-    rig.run("AUTH app secret");
     rig.run("GET app:1");
     assert_eq!(rig.words(shared), "*2 $3 GET $5 app:1 ");
+}
+
+#[test]
+fn a_user_that_a_server_has_refused_is_tried_again_by_a_later_script() {
+    let mut rig = Rig::of_user("+@all");
+    rig.unknown = Some("codis:app:");
+    rig.run(SCRIPT);
+    assert!(rig.replies().starts_with("-ERR scripts of user 'app' cannot run"));
+    rig.unknown = None;
+    rig.to(2_000_000);
+    rig.run(SCRIPT);
+    assert_eq!(rig.words(rig.acting()), SENT);
+}
+
+#[test]
+fn a_large_script_gets_a_dedicated_connection_that_sends_it_only_as_its_user() {
+    let mut rig = Rig::of_user("+@all");
+    rig.run(SCRIPT);
+    rig.answer();
+    rig.replies();
+    let large = format!("{SCRIPT} {}", "x".repeat(1_000_000));
+    rig.unknown = Some("codis:app:");
+    rig.run(&large);
+    let reply = rig.replies();
+    assert!(reply.contains("it does not accept a user with the same limits"), "{reply}");
+    rig.unknown = None;
+    rig.run(&large);
+    let own = rig.only_dedicated("a:1");
+    assert!(rig.engine.core.backends[own].user != 0 && rig.words(own).starts_with("*5 $4 EVAL "));
+}
+
+#[test]
+fn a_new_password_replaces_the_connections_of_users() {
+    let mut rig = Rig::of_user("+@all");
+    rig.run(SCRIPT);
+    rig.answer();
+    let before = rig.acting();
+    let product_auth = "new".into();
+    rig.engine.on_settings(Settings { product_auth, ..rig.engine.core.settings.clone() });
+    rig.turn();
+    assert!(!rig.engine.core.backends.contains(before));
 }
 
 #[test]
@@ -79,7 +122,7 @@ fn changed_rules_apply_to_open_sessions() {
         !rig.engine.core.backends.contains(before),
         "the server knew the user by the old rules"
     );
-    assert_eq!(rig.words(rig.acting()), "*4 $4 EVAL $9 return(1) $1 1 $5 app:1 ");
+    assert_eq!(rig.words(rig.acting()), SENT);
     rig.answer();
     rig.replies();
     let settings = Settings { users: Users::default(), ..rig.engine.core.settings.clone() };
@@ -88,22 +131,28 @@ fn changed_rules_apply_to_open_sessions() {
 }
 
 #[test]
-fn a_connection_that_watches_keys_under_old_rules_runs_no_more_scripts() {
+fn a_script_after_watch_runs_between_two_logins_under_the_present_rules() {
     let mut rig = Rig::of_user("+@all");
     rig.run("WATCH app:1");
-    let before = rig.acting();
+    let watching = rig.only_dedicated("a:1");
     rig.answer();
-    rig.replies();
     let users = Rig::of_user("+@all -get").engine.core.settings.users.clone();
+    let user = users.get(1).at_servers("");
     rig.engine.on_settings(Settings { users, ..rig.engine.core.settings.clone() });
+    rig.runs(&["MULTI", SCRIPT, "INCR app:1", "EXEC"]);
+    rig.replies();
+    let sent = Vec::from_iter(requests(&rig.sent(watching)).iter().map(|words| words.join(" ")));
+    let enable = format!("ACL SETUSER {} on {}", user.name, user.password_rule());
+    let login = format!("AUTH {} {}", user.name, user.password);
+    let own = "AUTH default ";
+    assert_eq!(sent, [own, "PING", "MULTI", &enable, &login, SCRIPT, own, "INCR app:1"]);
+    rig.says(watching, &format!("+OK\r\n+PONG\r\n+OK\r\n{}", "+QUEUED\r\n".repeat(5)));
     rig.turn();
-    for request in ["MULTI", SCRIPT, "EXEC"] {
-        rig.run(request);
-    }
-    assert_eq!(rig.replies(), "+OK\r\n+QUEUED\r\n*-1\r\n");
-    assert!(!rig.engine.core.backends.contains(before));
-    rig.run("WATCH app:1");
-    assert_eq!(rig.words(rig.acting()), "*2 $5 WATCH $5 app:1 ");
+    assert_eq!(rig.words(watching), "*1 $4 EXEC ");
+    rig.says(watching, "*5\r\n+OK\r\n+OK\r\n:1\r\n-WRONGPASS no\r\n:2\r\n");
+    rig.turn();
+    assert_eq!(rig.replies(), "*2\r\n:1\r\n:2\r\n");
+    assert!(!rig.engine.core.backends.contains(watching), "it is still logged in as the user");
 }
 
 #[test]
@@ -148,24 +197,9 @@ fn queued_commands_and_subscriptions_end_under_new_rules() {
 }
 
 #[test]
-fn a_transaction_with_the_permissions_of_its_user_can_only_end_with_a_flush() {
-    for acts_before in [false, true] {
-        let mut rig = Rig::of_user("+@all");
-        if acts_before {
-            rig.run(SCRIPT);
-            rig.answer();
-            rig.replies();
-        }
-        for line in ["MULTI", "FLUSHDB", SCRIPT, "EXEC"] {
-            rig.run(line);
-        }
-        let why = "FLUSHDB must be the last command for a restricted user with scripts.\r\n";
-        let replies = rig.replies();
-        assert!(replies.ends_with(why) && replies.contains("-EXECABORT "), "{replies}");
-        for line in ["MULTI", SCRIPT, "FLUSHDB", "EXEC"] {
-            rig.run(line);
-        }
-        let acting = rig.acting();
-        assert!(rig.words(acting).ends_with("*1 $4 EXEC "), "{acts_before}");
-    }
+fn a_transaction_that_needs_only_the_permissions_of_its_user_takes_no_extra_round_trip() {
+    let mut rig = Rig::of_user("+@all");
+    rig.runs(&["MULTI", SCRIPT, "INCR app:1", "EXEC"]);
+    let expected = format!("*1 $5 MULTI {SENT}*2 $4 INCR $5 app:1 *1 $4 EXEC ");
+    assert_eq!(rig.words(rig.acting()), expected);
 }

@@ -4,8 +4,8 @@
 //! a new one. The rules for failures are in [`crate::engine::core::servers::connection`]; this file
 //! holds the data structures.
 
-use super::acting::Acting;
 use super::in_flight::Unconfirmed;
+use super::login::PendingLogin;
 use super::output::{Output, SEGMENT_BYTES_MAX, Segment};
 use super::pool::Pool;
 use crate::engine::core::servers::overload::Throttle;
@@ -136,6 +136,8 @@ pub(crate) struct Backend {
     pub(crate) backoff: Backoff,
     /// It should speak RESP3, but the server does not support that.
     pub(crate) resp2_only: bool,
+    /// The server has not accepted its user at the last attempt to connect.
+    pub(crate) refuses_user: bool,
     /// The server's fence, if that is why there is no connection; otherwise 0.
     pub(crate) fenced: u64,
     /// A fence has ended the last attempt to connect.
@@ -175,7 +177,7 @@ pub(crate) struct Handshake {
     pub(crate) greeted: Greeted,
     /// The run id that the server reported in the handshake; empty if it reported none.
     pub(crate) greeted_run: Box<str>,
-    pub(crate) acting: Acting,
+    pub(crate) login: Option<PendingLogin>,
     /// The tracking commands to send at each handshake; may be empty.
     pub(crate) tracking: Vec<u8>,
 }
@@ -319,6 +321,7 @@ impl Backend {
             backoff: Backoff::new(RECONNECT_MIN, Duration::MAX),
             refusal: None,
             resp2_only: false,
+            refuses_user: false,
             fenced: 0,
             was_fenced: false,
             is_refused: false,
@@ -582,6 +585,11 @@ impl Backend {
     pub(crate) fn lane(&self) -> Lane {
         let Self { database, protocol, no_touch, user, .. } = *self;
         Lane { database, protocol, no_touch, tracker: None, user, heavy_us: 0 }
+    }
+
+    /// Whether it is logged in as a lane needs. A restricted user may not be allowed to SELECT.
+    pub(crate) fn has_login_of(&self, lane: Lane) -> bool {
+        self.user == lane.user && (lane.user == 0 || self.database == lane.database)
     }
 
     /// Clears the state of the lost connection, with its requests in flight.

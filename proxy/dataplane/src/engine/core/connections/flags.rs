@@ -42,9 +42,8 @@ bitflags::bitflags! {
         const MONITOR = 1 << 17;
         /// It may be sent to another proxy: it uses the cluster port, or may get MOVING.
         const STEERED = 1 << 18;
-        /// Its requests use connections that are logged in as its user: it is restricted and has
-        /// run a script.
-        const ACTS = 1 << 19;
+        /// Its requests in flight are on connections that are logged in as its restricted user.
+        const AS_USER = 1 << 19;
         /// Its user has limits.
         const LIMITED = 1 << 20;
         /// CLIENT CACHING was sent. It applies to the next request.
@@ -103,6 +102,7 @@ impl Flags {
         .union(Self::MONITORED)
         .union(Self::MONITOR)
         .union(Self::CHECKED_USER)
+        .union(Self::AS_USER)
         .union(Self::HELD)
         .union(Self::EOF)
         .union(Self::DEAF)

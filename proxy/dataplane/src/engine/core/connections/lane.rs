@@ -85,16 +85,8 @@ impl Session {
             protocol: self.protocol,
             no_touch: self.flags.contains(Flags::NO_TOUCH),
             tracker: self.tracker(),
-            user: if self.flags.contains(Flags::ACTS) { self.user + 1 } else { 0 },
+            user: if self.flags.contains(Flags::AS_USER) { self.user + 1 } else { 0 },
             heavy_us: self.heavy.chosen_us,
-        }
-    }
-
-    /// The lane for requests that the proxy sends for the session with its own permissions.
-    pub(crate) fn own_lane(&self) -> Lane {
-        match self.lane() {
-            lane @ Lane { user: 0, .. } => lane,
-            lane => Lane { user: 0, tracker: None, ..lane },
         }
     }
 

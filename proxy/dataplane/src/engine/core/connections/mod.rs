@@ -6,7 +6,6 @@
 //! [`claims`] are for those whose client has left. The reasons to close a session are in
 //! [`crate::clients::CutReason`].
 
-pub(crate) mod acting;
 pub(crate) mod answers;
 pub(crate) mod backend;
 pub(crate) mod claims;
@@ -16,6 +15,7 @@ pub(crate) mod gather;
 pub(crate) mod in_flight;
 mod io;
 pub(crate) mod lane;
+pub(crate) mod login;
 pub(crate) mod output;
 pub(crate) mod pool;
 pub(crate) mod read_ahead;

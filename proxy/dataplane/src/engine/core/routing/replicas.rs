@@ -9,7 +9,7 @@
 //! another request. Otherwise the client gets the error, or waits for the replica.
 
 use crate::command;
-use crate::engine::core::{Body, Core, Flags, InFlight, Kind, Location, runs_script};
+use crate::engine::core::{Body, Core, InFlight, Kind, Location};
 use crate::ids::BackendId;
 use crate::resp::Request;
 use crate::resp::request::{Parsed, Progress, parse};
@@ -69,9 +69,7 @@ impl Core {
             return false;
         };
         let Some(target) = self.sessions.get(session) else { return false };
-        // It is not known here whether the master's connection may run a script of this session.
-        let may_run = !runs_script(entry.command) || !target.flags.contains(Flags::ACTS);
-        if !may_run || target.in_flight() != 1 {
+        if target.in_flight() != 1 {
             return false;
         }
         let lane = target.lane();

@@ -18,7 +18,7 @@ use crate::engine::core::connections::in_flight::{Repeat, since_us};
 use crate::engine::core::servers::requests::{EXEC, MULTI};
 use crate::engine::core::{
     Backend, Body, Core, Destination, Event, Flags, InFlight, Kind, Lane, Location, NoRoute, Role,
-    is_reserved, runs_script,
+    is_reserved,
 };
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
@@ -153,8 +153,7 @@ fn stands_alone(source: &Backend, unit: &Unit) -> bool {
         _ if is_frame(bytes) => false,
         // SELECT in a transaction, and commands for a named server.
         ids::MULTI | ids::WATCH | ids::CODIS_SERVER | ids::INFO | ids::PING | ids::DEBUG => true,
-        // The next connection may not accept the session's user.
-        id => runs_script(id) && source.user != 0,
+        _ => false,
     };
     is_complete && !unit.iter().any(is_bound)
 }
@@ -220,7 +219,6 @@ impl Core {
 
     fn origin(&self, backend: BackendId, errors: Errors) -> Origin {
         let source = &self.backends[backend];
-        let is_plain = source.role == Role::Shared && source.user == 0;
         let slots = self.slots_in_flight_at(backend);
         Origin {
             backend,
@@ -229,7 +227,7 @@ impl Core {
             is_replica: source.replica && slots.is_empty(),
             twin: source.is_twin.then(|| (Address::clone(&source.address), self.now_us)),
             database: source.database,
-            lane: is_plain.then(|| source.lane()),
+            lane: (source.role == Role::Shared).then(|| source.lane()),
             slots,
             errors,
         }

@@ -73,10 +73,7 @@ impl Core {
         backends: &mut [BackendId],
     ) -> Result<(), Flow> {
         let is_shared = |backend: &BackendId| self.backends[*backend].role == Role::Shared;
-        // Connections on which scripts run as a user are shared only by that user's sessions.
-        // Whether a new one may be used for scripts is not known before its handshake has ended.
-        let acts = self.sessions[session].flags.contains(Flags::ACTS);
-        if acts || !backends.iter().any(is_shared) {
+        if !backends.iter().any(is_shared) {
             return Ok(());
         }
         if let Some(flow) = self.wait_until_quiet(session) {

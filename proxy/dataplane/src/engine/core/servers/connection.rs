@@ -25,7 +25,7 @@ impl Core {
         let target = &mut self.backends[backend];
         debug_assert!(matches!(target.state, State::Idle | State::Down));
         target.state = State::Connecting;
-        target.fenced = 0;
+        (target.fenced, target.refuses_user) = (0, false);
         target.times.since_us = self.now_us;
         match target.role {
             Role::Tracker => self.emit(Event::Connecting(backend)),
@@ -94,9 +94,9 @@ impl Core {
             return self.connect(backend);
         }
         let target = &mut self.backends[backend];
-        if target.resp2_only {
-            // A retry would get the same answer. A later request that needs RESP3 finds out whether
-            // it has changed.
+        if target.resp2_only || target.refuses_user {
+            // A retry would get the same answer. A later request that needs the connection finds
+            // out whether it has changed.
             target.state = State::Idle;
             target.attempts = 0;
             return;
@@ -131,6 +131,7 @@ impl Core {
         // while its server hangs.
         let known = target.retired
             || target.resp2_only
+            || target.refuses_user
             || matches!(
                 target.role,
                 Role::Dedicated | Role::Tracker | Role::Receiver | Role::Controller

@@ -136,7 +136,7 @@ impl Core {
     /// session that tracks keys has one connection to each server, and watches keys there as well.
     pub(crate) fn would_lose_watch(&self, session: SessionId) -> bool {
         let target = self.sessions.get(session);
-        target.is_some_and(|target| target.watches() && target.own_lane().tracker.is_some())
+        target.is_some_and(|target| target.watches() && target.tracker().is_some())
     }
 
     /// Lends a session a connection of this lane to a server, for keys of these slots and with the
@@ -196,7 +196,8 @@ impl Core {
         let fits = |backend: &BackendId| {
             let backend = &backends[*backend];
             // A pending request that unblocks its last command could unblock the next one instead.
-            (backend.protocol, backend.user) == (lane.protocol, lane.user)
+            backend.protocol == lane.protocol
+                && backend.has_login_of(lane)
                 && backend.owes_nothing()
                 && backend.lease.unblocks == 0
         };

@@ -24,7 +24,6 @@
 //! A server that runs a script refuses most of this. The connection on which scripts are killed
 //! only sends AUTH, which is always accepted.
 
-use crate::engine::core::connections::acting::Acting;
 use crate::engine::core::connections::backend::{Greeted, Handshake, Refusal};
 use crate::engine::core::{Backend, Core, Event, Role, State};
 use crate::ids::BackendId;
@@ -227,7 +226,7 @@ impl Core {
             no_touch: target.no_touch,
             id: if asks_id(target.role) { 1 + u8::from(target.no_touch) } else { 0 },
         };
-        target.handshake.acting = Acting::Own;
+        target.handshake.login = None;
         target.state = State::Handshake(missing);
         target.times.begun_us = self.now_us;
         if missing == 0 {
@@ -241,8 +240,11 @@ impl Core {
         let target = &mut self.backends[backend];
         let mut reply = std::mem::take(&mut target.reply.partial);
         reply.extend_from_slice(bytes);
-        if matches!(target.handshake.acting, Acting::Asked { .. }) {
-            return self.on_server_user(backend, &reply);
+        match target.handshake.login.as_mut().map(|login| login.take(&reply)) {
+            Some(Ok(true)) => return self.on_ready(backend),
+            Some(Ok(false)) => return,
+            Some(Err(error)) => return self.on_login_failed(backend, error),
+            None => {}
         }
         // The place of the reply before those about the fence.
         let before = target.handshake.greeted.fence + 1 + u8::from(target.handshake.greeted.users);
@@ -301,25 +303,27 @@ impl Core {
             Err(refusal(&reply))
         };
         match passed {
-            Err(reason) => {
-                let refusal = Refusal::of(&reply);
-                if refusal.as_ref().is_some_and(|refusal| refusal.is_busy) {
-                    self.busy_us = Some(self.now_us);
-                }
-                let condition = Condition::of_reply(&reply);
-                self.note_refused_connection(backend, condition);
-                let handshake = &mut self.backends[backend].handshake;
-                handshake.is_refused =
-                    reply.starts_with(b"-") && condition != Some(Condition::Loading);
-                handshake.refusal = refusal;
-                self.fail_backend(backend, &reason);
-            }
+            Err(reason) => self.fail_handshake(backend, &reply, &reason),
             Ok(()) if missing > 1 => {
                 self.backends[backend].state = State::Handshake(missing - 1);
             }
             Ok(()) if self.backends[backend].user != 0 => self.become_server_user(backend),
             Ok(()) => self.on_ready(backend),
         }
+    }
+
+    /// Gives up a connection because of this reply to its handshake.
+    pub(super) fn fail_handshake(&mut self, backend: BackendId, reply: &[u8], reason: &str) {
+        let refusal = Refusal::of(reply);
+        if refusal.as_ref().is_some_and(|refusal| refusal.is_busy) {
+            self.busy_us = Some(self.now_us);
+        }
+        let condition = Condition::of_reply(reply);
+        self.note_refused_connection(backend, condition);
+        let handshake = &mut self.backends[backend].handshake;
+        handshake.is_refused = reply.starts_with(b"-") && condition != Some(Condition::Loading);
+        handshake.refusal = refusal;
+        self.fail_backend(backend, reason);
     }
 
     /// Checks the server's fence. Returns an error if this proxy may not use the connection.

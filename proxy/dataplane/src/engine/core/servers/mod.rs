@@ -37,4 +37,4 @@ pub(crate) mod scripts;
 pub(crate) mod server;
 pub(crate) mod table;
 pub(crate) mod tracked;
-mod user;
+pub(crate) mod user;

@@ -14,7 +14,7 @@ pub(crate) struct Tracked {
     pub(crate) greeting: Vec<u8>,
     /// Only reads after CLIENT CACHING YES are tracked.
     pub(crate) is_optin: bool,
-    /// At most one per server.
+    /// One per server, and another for the scripts of a restricted user.
     pub(crate) connections: Vec<BackendId>,
     /// The slots that it may have read from since the last message that all keys have changed.
     pub(crate) slots: SlotSet,
@@ -107,7 +107,9 @@ impl Core {
         let address = self.routes.address(server);
         let fits = |backend: &&BackendId| {
             let backend = self.backends.get(**backend);
-            backend.is_some_and(|backend| !backend.retired && backend.address == address)
+            backend.is_some_and(|backend| {
+                !backend.retired && backend.address == address && backend.has_login_of(lane)
+            })
         };
         if let Some(known) = self.tracked(session).and_then(|it| it.connections.iter().find(fits)) {
             return *known;

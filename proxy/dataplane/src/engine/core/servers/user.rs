@@ -1,28 +1,40 @@
 //! Runs the scripts of restricted users as server users with the same restrictions.
 //!
 //! A server checks the commands of a script against the permissions of the connection's user, and
-//! the proxy's own user may do everything. So the first script of a session with a restricted user
-//! moves the session to other connections
-//! ([`Lane::user`](crate::engine::core::connections::lane::Lane)). On each of them, the handshake
-//! creates a server user with the same rules and logs in as that user.
+//! the proxy's own user may do everything. So such a call goes to a connection of its
+//! [user](Lane::user), whose handshake creates the server user and logs in. Like any connection, it
+//! sends no request unless the handshake has succeeded. A server closes it when it loses the user,
+//! by a restart or by ACL LOAD, and the next handshake creates the user again.
 //!
-//! The user is created again each time, because a restart or ACL LOAD removes it. The server
-//! disconnects connections that are logged in as that user at that moment. All other requests of
-//! the session use these connections too, so that none is overtaken.
-//!
-//! If a server does not accept such a user, the connection stays logged in as the proxy's own user.
-//! It serves everything except scripts.
+//! A login before each call on an ordinary connection would not be safe: if AUTH failed, the script
+//! behind it would run unrestricted. A transaction can do that, because it runs all or nothing of
+//! what it has queued; see [`LoginRequests`].
 
-use super::scripts::SCRIPTS;
-use crate::command::{CommandId, ids};
-use crate::engine::core::connections::acting::Acting;
-use crate::engine::core::{Core, Event, Flags, Flow, State};
+use crate::command::CommandId;
+use crate::engine::core::connections::backend::Refusal;
+use crate::engine::core::connections::login::PendingLogin;
+use crate::engine::core::{Backend, Core, Event, Flags, Flow, Lane, Role, State};
 use crate::ids::{BackendId, SessionId};
-use crate::resp::write;
-use crate::users::User;
+use crate::resp::{encode, read, write};
+use crate::users::{DEFAULT, User};
+use codis_conventions::text::without_arguments;
+use std::collections::BTreeSet;
+
+/// For how long a server that has refused a user is not asked again, in microseconds.
+const RETRY_US: u64 = 1_000_000;
+
+/// The requests around a restricted script in a transaction on a dedicated connection. The rest of
+/// the transaction keeps the proxy's permissions, which lent values and flushes need.
+pub(crate) struct LoginRequests {
+    /// Makes sure that the login succeeds. If the server has just lost the user, this creates one
+    /// without permissions, and the script is refused.
+    pub(crate) enable: Vec<u8>,
+    pub(crate) as_user: Vec<u8>,
+    pub(crate) as_proxy: Vec<u8>,
+}
 
 impl Core {
-    /// Creates the user of this connection's sessions on the server, and logs in as that user.
+    /// Creates the user of this connection on the server, and logs in as that user.
     #[cold]
     pub(super) fn become_server_user(&mut self, backend: BackendId) {
         let target = &mut self.backends[backend];
@@ -37,61 +49,44 @@ impl Core {
         }
         write::request(greeting, &[b"EXEC"]);
         write::request(greeting, &[b"AUTH", user.name.as_bytes(), user.password.as_bytes()]);
-        target.handshake.acting = Acting::Asked {
-            missing: user.rules.len() + 3,
-            needed: user.rules.iter().map(|rules| rules.needed).collect(),
-            refusal: None,
-        };
+        let needed = user.rules.iter().map(|rules| rules.needed).collect();
+        target.handshake.login = Some(PendingLogin::new(needed));
         self.mark_dirty(backend);
     }
 
-    /// Handles a reply to the requests of [`Core::become_server_user`].
+    /// Handles the error with which a server has answered [`Core::become_server_user`].
     #[cold]
-    pub(super) fn on_server_user(&mut self, backend: BackendId, reply: &[u8]) {
-        if self.backends[backend].handshake.acting.take(reply) {
-            self.on_ready(backend);
+    pub(super) fn on_login_failed(&mut self, backend: BackendId, error: &[u8]) {
+        if Refusal::of(error).is_some() {
+            return self.fail_handshake(backend, error, &super::handshake::refusal(error));
         }
+        let why = String::from_utf8_lossy(read::error(error).unwrap_or_default());
+        let reason = format!(
+            "it does not accept a user with the same limits, which needs Redis 6.2 or newer and \
+             permission for ACL SETUSER ({})",
+            without_arguments(&why)
+        );
+        self.backends[backend].refuses_user = true;
+        self.fail_handshake(backend, error, &reason);
     }
 
-    /// Moves a session with a restricted user to connections that may run its scripts, if the
-    /// request needs that. Returns `None` if nothing has to wait.
-    pub(crate) fn act_as_user(&mut self, session: SessionId, id: CommandId) -> Option<Flow> {
-        // There may be a script between MULTI and EXEC, and EXEC uses the connection of WATCH.
-        let scripts = match id {
-            ids::WATCH => SCRIPTS.iter().any(|script| self.user(session).may_run(*script)),
-            id => SCRIPTS.contains(&id),
-        };
-        if !scripts
-            || !self.is_restricted(session)
-            || self.sessions[session].flags.contains(Flags::ACTS)
-        {
+    /// Chooses between the connections of the session's user and the ordinary ones for its next
+    /// request. A change waits for the earlier replies, so that no request is overtaken.
+    pub(crate) fn send_as_user(&mut self, session: SessionId, as_user: bool) -> Option<Flow> {
+        if self.sessions[session].flags.contains(Flags::AS_USER) == as_user {
             return None;
         }
         if let Some(flow) = self.wait_until_quiet(session) {
             return Some(flow);
         }
-        self.sessions[session].flags.insert(Flags::ACTS);
-        self.change_lane(session);
+        let target = &mut self.sessions[session];
+        target.flags.set(Flags::AS_USER, as_user);
+        target.choose_row();
         None
     }
 
-    /// Makes AUTH wait if the session's later requests use other connections, so that none is
-    /// overtaken.
-    pub(crate) fn wait_to_change_user(&mut self, session: SessionId) -> Option<Flow> {
-        let acts = self.sessions[session].flags.contains(Flags::ACTS);
-        if acts { self.wait_until_quiet(session) } else { None }
-    }
-
-    /// Returns a session to the shared connections for AUTH. The session has nothing in flight.
-    pub(crate) fn act_as_nobody(&mut self, session: SessionId) {
-        if self.sessions[session].flags.contains(Flags::ACTS) {
-            self.sessions[session].flags.remove(Flags::ACTS);
-            self.change_lane(session);
-        }
-    }
-
     /// Handles a script that cannot be sent on a connection now. Returns `None` if it can be sent.
-    pub(crate) fn refuse_script(
+    pub(crate) fn await_login(
         &mut self,
         session: SessionId,
         id: CommandId,
@@ -100,26 +95,82 @@ impl Core {
         if !self.is_restricted(session) {
             return None;
         }
-        // The user of the connection is known only after the handshake.
-        if self.backends[backend].state == State::Idle {
-            self.connect(backend);
-        }
-        let wanted = self.sessions[session].lane().user;
         let target = &self.backends[backend];
-        let why = match (&target.handshake.acting, target.state) {
-            (Acting::User, State::Ready) if target.user == wanted => return None,
-            (Acting::Refused(why), State::Ready) => why.clone(),
-            (_, State::Ready) => "the connection was made for another user".into(),
-            _ if target.takes_requests() => return Some(self.wait_for(session, backend)),
+        let why = match target.state {
+            _ if target.user != self.sessions[session].user + 1 => {
+                "the connection was made for another user"
+            }
+            State::Ready => return None,
+            _ if target.refuses_user && self.now_us - target.times.since_us < RETRY_US => {
+                &target.last_error
+            }
+            _ if target.takes_requests() => {
+                if target.state == State::Idle {
+                    self.connect(backend);
+                }
+                return Some(self.wait_for(session, backend));
+            }
             _ => return Some(self.refuse_down(session, id, backend)),
         };
-        let text = format!(
-            "ERR scripts of user '{}' cannot run on {}: it does not accept a user with the same \
-             limits, which needs Redis 6.2 or newer and permission for ACL SETUSER ({why})",
-            self.user(session).name(),
-            target.address
-        );
+        let (name, address) = (self.user(session).name(), &target.address);
+        let text = format!("ERR scripts of user '{name}' cannot run on {address}: {why}");
         Some(self.reject(session, id, &text))
+    }
+
+    /// Waits until a server is known to have the session's user, as [`LoginRequests`] need.
+    pub(crate) fn await_server_user(
+        &mut self,
+        session: SessionId,
+        id: CommandId,
+        server: u16,
+    ) -> Option<Flow> {
+        let lane = Lane { user: self.sessions[session].user + 1, ..Lane::own(0) };
+        let backend = self.lane_to(server, lane);
+        self.await_login(session, id, backend)
+    }
+
+    pub(crate) fn login_requests(&self, session: SessionId) -> LoginRequests {
+        let password = &self.settings.product_auth;
+        let user = self.user(session).at_servers(password);
+        let (name, hash) = (user.name.as_bytes(), user.password_rule());
+        let own = Some(&self.settings.config.backend_user[..]).filter(|own| !own.is_empty());
+        let own = own.unwrap_or(DEFAULT);
+        LoginRequests {
+            enable: encode::request(&[b"ACL", b"SETUSER", name, b"on", hash.as_bytes()]),
+            as_user: encode::request(&[b"AUTH", name, user.password.as_bytes()]),
+            as_proxy: encode::request(&[b"AUTH", own.as_bytes(), password.as_bytes()]),
+        }
+    }
+
+    /// Replaces the connections of the users, by their indexes, whose server users have changed.
+    pub(crate) fn renew_logins(&mut self, has_changed: impl Fn(u16) -> bool) {
+        let is_outdated = |it: &Backend| !it.retired && it.user != 0 && has_changed(it.user - 1);
+        let outdated = self.backends.iter().filter(|(_, backend)| is_outdated(backend));
+        let outdated: Vec<BackendId> = outdated.map(|(backend, _)| backend).collect();
+        let mut tracking = BTreeSet::new();
+        for backend in outdated {
+            // Ending one connection may have removed another.
+            let Some(target) = self.backends.get(backend) else { continue };
+            // Its handshake must not create the next user that gets this index.
+            let is_orphan =
+                self.users.get(target.user - 1).is_nobody() && target.state != State::Ready;
+            match target.role {
+                Role::Shared => self.replace(backend, "its user has changed"),
+                Role::Tracker => tracking.extend(target.lease.lessee),
+                Role::Dedicated => self.retire(backend),
+                _ => {}
+            }
+            if is_orphan {
+                self.fail_backend(backend, "its user has been removed");
+            }
+        }
+        for session in tracking {
+            let target = &mut self.sessions[session];
+            // Its next request waits until the earlier ones have been answered.
+            target.flags.insert(Flags::BEHIND);
+            target.break_watch();
+            self.emit(Event::LaneChanged(session));
+        }
     }
 
     /// Whether servers have to check the scripts of a session.
@@ -130,45 +181,5 @@ impl Core {
 
     pub(crate) fn user(&self, session: SessionId) -> &User {
         self.users.get(self.sessions[session].user)
-    }
-
-    /// Sends a session's requests to other connections from now on, because its user has changed.
-    pub(crate) fn change_lane(&mut self, session: SessionId) {
-        let target = &mut self.sessions[session];
-        target.break_watch();
-        target.choose_row();
-        self.emit(Event::LaneChanged(session));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The state of a connection after these replies. Its user has one rule that the server must
-    /// accept and one that it need not.
-    fn after(replies: &[&str]) -> Acting {
-        let mut acting = Acting::Asked { missing: 5, needed: vec![true, false], refusal: None };
-        for (place, reply) in replies.iter().enumerate() {
-            assert_eq!(acting.take(reply.as_bytes()), place == 4);
-        }
-        acting
-    }
-
-    #[test]
-    fn a_connection_acts_as_a_user_only_if_the_server_accepted_all_relevant_rules() {
-        const QUEUED: &str = "+QUEUED\r\n";
-        const OK: &str = "+OK\r\n";
-        let exec = "*2\r\n+OK\r\n-ERR unknown command or category\r\n";
-        assert_eq!(after(&[OK, QUEUED, QUEUED, exec, OK]), Acting::User);
-        let refused = "*2\r\n-ERR no subcommands\r\n+OK\r\n";
-        let reason = Acting::Refused("ERR no subcommands".into());
-        assert_eq!(after(&[OK, QUEUED, QUEUED, refused, OK]), reason);
-        let unknown = "-ERR unknown command `ACL`\r\n";
-        let arity = "-ERR wrong number of arguments for 'auth' command\r\n";
-        let reason = Acting::Refused("ERR unknown command `ACL`".into());
-        assert_eq!(after(&[OK, unknown, unknown, "-EXECABORT\r\n", arity]), reason);
-        let reason = Acting::Refused("WRONGPASS no".into());
-        assert_eq!(after(&[OK, QUEUED, QUEUED, exec, "-WRONGPASS no\r\n"]), reason);
     }
 }

@@ -227,7 +227,7 @@ impl Blocking {
                     }
                     return flow;
                 }
-                let lane = core.sessions[session].own_lane();
+                let lane = core.sessions[session].lane();
                 match core.lend(session, server, slots, lane) {
                     Ok(lease) => lease,
                     Err(text) => return core.fail(session, id, &text),

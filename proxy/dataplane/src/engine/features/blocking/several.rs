@@ -334,7 +334,7 @@ impl Blocking {
         step: Step,
         places: &[usize],
     ) -> Result<(), Flow> {
-        let lane = core.sessions[session].own_lane();
+        let lane = core.sessions[session].lane();
         let mut backends = Vec::with_capacity(places.len());
         for place in places {
             let slot = core.routes.slot(lane.database, spread.key(*place));

@@ -48,7 +48,7 @@ const JOINED_BYTES_MAX: usize = 1 << 20;
 /// Whether the session's requests can be answered from the cache: it is not in a transaction, does
 /// not watch or track keys, and wants replies. Its requests would otherwise count as accesses.
 fn reads_plainly(session: &Session) -> bool {
-    let special = Flags::REPLY_OFF | Flags::REPLY_SKIP | Flags::NO_TOUCH | Flags::ACTS;
+    let special = Flags::REPLY_OFF | Flags::REPLY_SKIP | Flags::NO_TOUCH | Flags::AS_USER;
     !session.has_state() && !session.flags.intersects(special)
 }
 

@@ -15,7 +15,7 @@ impl FanOuts {
         let Some(master) = core.masters().first().copied() else {
             return core.refuse_nowhere(session, id);
         };
-        let backend = core.lane_to(master.server, core.sessions[session].own_lane());
+        let backend = core.lane_to(master.server, core.sessions[session].lane());
         if let Err(flow) = check(core, session, id, &[backend]) {
             return flow;
         }

@@ -24,7 +24,7 @@ impl FanOuts {
     /// Asks each master for its figures, and for the two counts of keys that are not clients'.
     pub(super) fn memory_stats(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
         let Call { session, id, request } = call;
-        let lane = Lane { database: 0, ..core.sessions[session].own_lane() };
+        let lane = Lane { database: 0, ..core.sessions[session].lane() };
         let masters = core.masters();
         if masters.is_empty() {
             return core.refuse_nowhere(session, id);

@@ -303,7 +303,7 @@ impl FanOuts {
             session,
             sequence: target.sequence(),
             silent,
-            lane: target.own_lane(),
+            lane: target.lane(),
             command,
             since_us: since_us(core.now_us),
             parts: Gather::default(),
@@ -589,7 +589,7 @@ fn all_lanes(
     if masters.is_empty() {
         return Err(core.refuse_nowhere(session, id));
     }
-    let lane = core.sessions[session].own_lane();
+    let lane = core.sessions[session].lane();
     let to = |master: &Master| (master.number, core.lane_to(master.server, lane));
     let lanes: Vec<(u16, BackendId)> = masters.iter().map(to).collect();
     let backends: Vec<BackendId> = lanes.iter().map(|(_, backend)| *backend).collect();

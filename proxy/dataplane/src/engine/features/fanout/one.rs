@@ -110,7 +110,7 @@ impl FanOuts {
         server: u16,
         inner: &Request<'_>,
     ) -> Flow {
-        let lane = core.sessions[session].own_lane();
+        let lane = core.sessions[session].lane();
         let backend = core.lane_to(server, lane);
         let words: Vec<&[u8]> = (0..inner.len()).map(|i| inner.arg(i)).collect();
         let bytes = encode::request(&words);

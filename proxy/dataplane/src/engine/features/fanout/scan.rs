@@ -158,7 +158,7 @@ impl FanOuts {
             }
             return answer_now(core, session, id, &page(0, 0, &[]));
         };
-        let lane = core.sessions[session].own_lane();
+        let lane = core.sessions[session].lane();
         let backend = core.lane_to(master.server, lane);
         if let Err(flow) = check(core, session, id, &[backend]) {
             return flow;

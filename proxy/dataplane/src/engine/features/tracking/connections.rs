@@ -5,14 +5,14 @@ use super::invalidation::without_reserved;
 use super::options::Options;
 use super::{Trackers, Tracking};
 use crate::command::ids;
-use crate::engine::core::{Backend, Core, Kind, Role, Server, State};
+use crate::engine::core::{Backend, Core, Kind, Lane, Role, Server, State};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Protocol;
 
 impl Trackers {
     /// With BCAST, connects the session to every master.
     pub(super) fn open_for_bcast(&self, core: &mut Core, session: SessionId) {
-        let lane = core.sessions[session].lane();
+        let lane = Lane { user: 0, ..core.sessions[session].lane() };
         if lane.tracker.is_none() || !self.tracking(session).is_some_and(Tracking::is_bcast) {
             return;
         }
@@ -117,8 +117,9 @@ impl Trackers {
         if tracking.opening {
             core.make_resumable(session);
         }
-        // Changes may have been missed before.
-        if tracking.is_bcast() && (!tracking.opening || tracking.is_changed) {
+        // Changes may have been missed before, unless this is a second connection for scripts.
+        let is_first = core.backends[backend].user == 0;
+        if is_first && tracking.is_bcast() && (!tracking.opening || tracking.is_changed) {
             self.invalidate_all(core, session);
         }
     }

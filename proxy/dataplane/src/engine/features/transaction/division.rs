@@ -6,12 +6,14 @@ use crate::command::{self, CommandId, FanOut, Route, Splittable, ids};
 use crate::config;
 use crate::engine::core::routing::lending::{self, Plan, Requests};
 use crate::engine::core::routing::split::Joined;
-use crate::engine::core::{Call, Collect, Core, Flags, Flow, Location, NoRoute, runs_script};
+use crate::engine::core::servers::user::LoginRequests;
+use crate::engine::core::{Call, Collect, Core, Flow, Location, NoRoute, runs_script};
 use crate::engine::features::transaction::{slots_of, slots_of_queued};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{Request, read, write};
 use crate::slots::SlotSet;
 use ahash::AHashSet;
+use std::collections::BTreeSet;
 
 /// How a transaction is divided.
 #[derive(Default)]
@@ -22,6 +24,8 @@ pub(super) struct Division {
     runners: Vec<Runner>,
     /// For each [`Runner::Lent`]: the values that it needs.
     pub(super) plans: Vec<Plan>,
+    /// One server has all keys, so it also runs the scripts without any.
+    is_whole: bool,
 }
 
 /// The requests for one server.
@@ -38,6 +42,8 @@ pub(super) struct Share {
 #[derive(Debug)]
 pub(super) enum Runner {
     One(usize),
+    /// One part runs this script as its restricted user, between [`LoginRequests`].
+    AsUser(usize),
     /// One part, with values of other servers. This many requests run in its place.
     Lent(usize, usize),
     /// Every part.
@@ -75,7 +81,26 @@ impl Changes {
     }
 }
 
+impl Runner {
+    /// The part that runs the client's own request, if it is just one.
+    pub(super) fn only_part(&self) -> Option<usize> {
+        match self {
+            Self::One(part) | Self::AsUser(part) => Some(*part),
+            Self::Lent(..) | Self::All | Self::Several(..) => None,
+        }
+    }
+}
+
 impl Division {
+    /// The servers that run scripts as a restricted user.
+    pub(super) fn servers_with_logins(&self) -> BTreeSet<u16> {
+        let server = |runner: &Runner| match runner {
+            Runner::AsUser(part) => Some(self.servers[*part]),
+            _ => None,
+        };
+        self.runners.iter().filter_map(server).collect()
+    }
+
     /// The slots of two keys that must be on one server, because the value of one cannot be lent.
     fn find_unlendable(&self, transaction: &Transaction) -> Option<(u16, u16)> {
         if self.plans.is_empty() {
@@ -164,6 +189,10 @@ pub(super) fn join(
             Queued::Select { .. } => (0..count).fold(Vec::new(), |_, part| next(part)),
             Queued::Server { .. } => match runners.next() {
                 Some(Runner::One(part)) => next(part),
+                Some(Runner::AsUser(part)) => {
+                    let [_enable, _as_user, reply, _as_proxy] = [part; 4].map(&mut next);
+                    reply
+                }
                 Some(Runner::Lent(part, requests)) => {
                     lending::outcome((0..requests).map(|_| next(part)).collect())
                 }
@@ -205,7 +234,7 @@ impl Transactions {
         if let Some(command) = transaction.commands().find(needs_one_group) {
             core.note_one_group(session, command);
         }
-        if is_strict || restricts_scripts(core, session, transaction) {
+        if is_strict {
             return self.note_whole_queue(core, session, transaction);
         }
         let takes_values = |queued: &Queued| match queued {
@@ -320,15 +349,12 @@ pub(super) fn server_at(core: &Core, backend: BackendId) -> Option<u16> {
 }
 
 /// Whether values can be lent to a request of the session's transaction. They are read in the
-/// session's database. And servers run the parts of some users with their permissions, which
-/// exclude lent keys.
+/// session's database.
 fn may_lend(core: &Core, session: SessionId, database: u16) -> bool {
-    let target = &core.sessions[session];
-    database == target.database && !target.flags.contains(Flags::ACTS)
+    database == core.sessions[session].database
 }
 
-/// Whether a transaction has scripts that one server must run with the permissions of the
-/// session's user. Such a transaction is not divided.
+/// Whether a transaction has scripts that must run with the permissions of the session's user.
 pub(super) fn restricts_scripts(
     core: &Core,
     session: SessionId,
@@ -338,21 +364,30 @@ pub(super) fn restricts_scripts(
 }
 
 /// Decides which servers run the requests of a transaction. The guard always has a part, which
-/// may be empty.
+/// may be empty. `only` is the server that has all keys, if there is one.
 pub(super) fn divide(
     core: &Core,
     session: SessionId,
     transaction: &Transaction,
     guard: Option<u16>,
+    only: Option<u16>,
 ) -> Result<Division, Indivisible> {
-    let mut division = Division { servers: guard.into_iter().collect(), ..Division::default() };
-    let mut outcome = Ok(());
+    let servers = only.or(guard).into_iter().collect();
+    let mut division = Division { servers, is_whole: only.is_some(), ..Division::default() };
+    let (is_restricted, mut outcome) = (core.is_restricted(session), Ok(()));
     transaction.each(|item| {
         if let Item::Request(command, request, database) = item
             && outcome.is_ok()
         {
             let may_lend = may_lend(core, session, database);
-            match runner(core, (command, request, database), may_lend, &mut division) {
+            let found = match only {
+                Some(_) => Ok(Runner::One(0)),
+                None => runner(core, (command, request, database), may_lend, &mut division),
+            };
+            match found {
+                Ok(Runner::One(part)) if is_restricted && runs_script(command) => {
+                    division.runners.push(Runner::AsUser(part));
+                }
                 Ok(runner) => division.runners.push(runner),
                 Err(why) => outcome = Err(why),
             }
@@ -372,8 +407,9 @@ pub(super) fn shares(
     transaction: &Transaction,
     division: Division,
     lent: Vec<Requests>,
+    login: Option<&LoginRequests>,
 ) -> (Vec<Share>, Vec<Runner>) {
-    let Division { servers, mut runners, .. } = division;
+    let Division { servers, mut runners, is_whole, .. } = division;
     let share = |server: &u16| Share { server: *server, ..Share::default() };
     let mut shares: Vec<Share> = servers.iter().map(share).collect();
     let mut next = runners.iter_mut();
@@ -385,12 +421,18 @@ pub(super) fn shares(
             shares.iter_mut().for_each(|share| share.add(ids::SELECT, select));
         }
         Item::Request(command, request, database) => match next.next() {
-            Some(Runner::One(part)) => {
-                shares[*part].add(command, |out| out.extend_from_slice(request.bytes));
-                if runs_script(command) {
+            Some(Runner::One(part) | Runner::AsUser(part)) => {
+                let (share, login) = (&mut shares[*part], login.filter(|_| runs_script(command)));
+                for own in login.iter().flat_map(|login| [&login.enable, &login.as_user]) {
+                    share.add(ids::MULTI, |out| out.extend_from_slice(own));
+                }
+                share.add(command, |out| out.extend_from_slice(request.bytes));
+                if let Some(login) = login {
+                    share.add(ids::MULTI, |out| out.extend_from_slice(&login.as_proxy));
+                }
+                if runs_script(command) && !is_whole {
                     // Without keys, its slot is not among those of the transaction.
-                    let own = slots_of_queued(core, database, command, request);
-                    shares[*part].slots.extend(&own);
+                    share.slots.extend(&slots_of_queued(core, database, command, request));
                 }
             }
             Some(Runner::Lent(part, requests)) => {
@@ -428,7 +470,6 @@ pub(super) fn refuse_queue(
     id: CommandId,
     transaction: &Transaction,
     (one, other): (u16, u16),
-    why: Option<&str>,
 ) -> Flow {
     let mut refused = None;
     let mut named = [None, None];
@@ -453,7 +494,7 @@ pub(super) fn refuse_queue(
         }
     });
     let named = [named[0].as_deref(), named[1].as_deref()];
-    refused.unwrap_or_else(|| core.refuse_keys(session, id, known_as, named, why))
+    refused.unwrap_or_else(|| core.refuse_keys(session, id, known_as, named, None))
 }
 
 #[cfg(test)]

@@ -94,14 +94,6 @@ impl Transactions {
             self.end_watch(core, session);
             return flow;
         }
-        if core.sessions[session].flags.contains(Flags::ACTS)
-            && let Some(command) = transaction.forbidden_to_user()
-        {
-            let name = command.command().name.to_uppercase();
-            let text =
-                format!("{name} must be the last command for a restricted user with scripts.");
-            return self.refuse_exec(core, session, &text);
-        }
         let watched = self.watched(core, session);
         let mut slots = slots_of(core, &transaction);
         let watcher = match &watched {
@@ -119,13 +111,25 @@ impl Transactions {
             core.wait_for_script(session, id);
             return self.offer_exec_again(core, session, transaction);
         }
+        let location = core.routes.locate(&slots);
+        let restricts = restricts_scripts(core, session, &transaction);
+        let as_user = restricts
+            && watcher.is_none()
+            && matches!(location, Location::At(_))
+            && transaction.is_sent_unchanged();
+        if core.send_as_user(session, as_user).is_some() {
+            return self.offer_exec_again(core, session, transaction);
+        }
         if slots.is_empty() {
             if transaction.has_keyless {
                 return core.refuse_nowhere(session, id);
             }
             return self.exec_without_server(core, session, id, transaction);
         }
-        let found = match core.routes.locate(&slots) {
+        let found = match location {
+            Location::At(server) if restricts && !as_user => {
+                return self.exec_apart(core, session, id, transaction, watcher, Some(server));
+            }
             Location::At(_) => connection_for(core, session, id, &slots, watcher),
             Location::Nowhere(slot, reason) => Err(core.no_route(session, id, slot, reason)),
             Location::Apart(one, other) => {
@@ -133,11 +137,7 @@ impl Transactions {
             }
         };
         let found = found.and_then(|backend| {
-            let refused = match transaction.runs_script() {
-                true => core.refuse_script(session, id, backend),
-                false => None,
-            };
-            if let Some(flow) = refused {
+            if restricts && let Some(flow) = core.await_login(session, id, backend) {
                 return Err(flow);
             }
             let mut own = [backend];
@@ -184,12 +184,8 @@ impl Transactions {
         apart: (u16, u16),
     ) -> Flow {
         let flow = match (core.settings.config.transactions, transaction.first_for_all()) {
-            (config::Transactions::Split, _) if restricts_scripts(core, session, &transaction) => {
-                let why = "a restricted user has a script in the transaction";
-                refuse_queue(core, session, id, &transaction, apart, Some(why))
-            }
             (config::Transactions::Split, _) => {
-                self.exec_apart(core, session, id, transaction, watcher)
+                return self.exec_apart(core, session, id, transaction, watcher, None);
             }
             (config::Transactions::Strict, Some(command)) => {
                 let text = format!(
@@ -200,12 +196,10 @@ impl Transactions {
                 core.reject(session, id, &text)
             }
             (config::Transactions::Strict, None) => {
-                refuse_queue(core, session, id, &transaction, apart, None)
+                refuse_queue(core, session, id, &transaction, apart)
             }
         };
-        if flow != Flow::Wait {
-            self.end_watch(core, session);
-        }
+        self.end_watch(core, session);
         flow
     }
 

@@ -18,6 +18,11 @@
 //! replies take their places in the reply to EXEC, because an array is just a header followed by
 //! its elements.
 //!
+//! The scripts of a restricted user must run with that user's permissions
+//! ([`crate::engine::core::servers::user`]). The piece goes to a connection of that user if nothing
+//! in it needs more. Otherwise it runs in [`parts`], even on one server, with a login around each
+//! script.
+//!
 //! WATCH does need a connection on which no other client's EXEC is sent ([`watch`],
 //! [`crate::engine::core::servers::dedicated`]).
 
@@ -73,10 +78,6 @@ struct Transaction {
     bytes: Vec<u8>,
     /// The memory of the transaction in bytes, which `session_input_max` limits.
     held: usize,
-    /// A write that concerns every server, but runs after the servers have answered.
-    late: Option<CommandId>,
-    /// The same, if there are requests for servers behind it, which would run first.
-    overtaken: Option<CommandId>,
     /// The tags of the queued cursors, by their requests' indexes among those for servers.
     walks: BTreeMap<usize, Tag>,
     /// How many requests for servers are queued.
@@ -161,8 +162,6 @@ impl Transaction {
             queue: Vec::new(),
             bytes: Vec::new(),
             held: 0,
-            late: None,
-            overtaken: None,
             walks: BTreeMap::new(),
             requests: 0,
             parts: None,
@@ -230,12 +229,13 @@ impl Transaction {
         self.commands().any(runs_script)
     }
 
-    /// A command that would run too late, or not at all, because the servers run the transaction
-    /// with the permissions of its user.
-    fn forbidden_to_user(&self) -> Option<CommandId> {
-        // They are replaced by scripts that keep the reserved keys, which users may not see.
-        let flushes = |id: &CommandId| matches!(*id, ids::FLUSHDB | ids::FLUSHALL);
-        self.overtaken.or_else(|| self.commands().find(flushes))
+    /// Whether one server gets just what the client has sent, so its user's permissions suffice.
+    fn is_sent_unchanged(&self) -> bool {
+        self.queue.iter().all(|queued| match queued {
+            Queued::Server { command, .. } => !matches!(command.command().route, Route::FanOut(_)),
+            Queued::Refused(_) => true,
+            Queued::Select { .. } | Queued::After(_) => false,
+        })
     }
 
     /// Reports the queued flushes, each with its database.

@@ -24,7 +24,7 @@ use super::exec::elements;
 use super::{Queued, Transaction, Transactions};
 use crate::command::{CommandId, ids};
 use crate::engine::core::servers::health::command_of_exec;
-use crate::engine::core::servers::requests::{EXEC, MULTI};
+use crate::engine::core::servers::requests::{AUTH_REFUSED, EXEC, MULTI};
 use crate::engine::core::{Body, Core, Flow, InFlight, Kind, Location, Replies, Stall};
 use crate::engine::features::transaction::division::{divide, refuse_queue, server_at, shares};
 use crate::engine::features::transaction::exec::exec_nothing;
@@ -111,7 +111,7 @@ impl Parts {
 }
 
 impl Transactions {
-    /// Begins to run a transaction whose keys are on several servers.
+    /// Begins to run a transaction in parts. `only` is its server, if it has just one.
     pub(super) fn exec_apart(
         &mut self,
         core: &mut Core,
@@ -119,6 +119,23 @@ impl Transactions {
         id: CommandId,
         transaction: Transaction,
         watcher: Option<BackendId>,
+        only: Option<u16>,
+    ) -> Flow {
+        let flow = self.queue_parts(core, (session, id), transaction, watcher, only);
+        if flow != Flow::Wait {
+            self.end_watch(core, session);
+        }
+        flow
+    }
+
+    /// The first round.
+    fn queue_parts(
+        &mut self,
+        core: &mut Core,
+        (session, id): (SessionId, CommandId),
+        transaction: Transaction,
+        watcher: Option<BackendId>,
+        only: Option<u16>,
     ) -> Flow {
         // The parts use other connections than the earlier requests.
         if core.wait_until_quiet(session).is_some() {
@@ -130,10 +147,10 @@ impl Transactions {
             None => {}
         }
         let guard = watcher.and_then(|watcher| server_at(core, watcher));
-        let division = match divide(core, session, &transaction, guard) {
+        let division = match divide(core, session, &transaction, guard, only) {
             Ok(division) => division,
             Err(Indivisible::Apart(one, other)) => {
-                return refuse_queue(core, session, id, &transaction, (one, other), None);
+                return refuse_queue(core, session, id, &transaction, (one, other));
             }
             Err(Indivisible::Nowhere(slot, reason)) => {
                 return match core.no_route(session, id, slot, reason) {
@@ -142,8 +159,18 @@ impl Transactions {
                 };
             }
         };
+        let logins = division.servers_with_logins();
+        match logins.iter().find_map(|server| core.await_server_user(session, id, *server)) {
+            Some(Flow::Wait) => {
+                core.end_loan(session);
+                return self.offer_exec_again(core, session, transaction);
+            }
+            Some(refused) => return refused,
+            None => {}
+        }
+        let login = (!logins.is_empty()).then(|| core.login_requests(session));
         let (mut shares, runners) = match core.lend_values(session, id, &division.plans) {
-            Ok(lent) => shares(core, &transaction, division, lent),
+            Ok(lent) => shares(core, &transaction, division, lent, login.as_ref()),
             Err(Flow::Wait) => return self.offer_exec_again(core, session, transaction),
             Err(refused) => return refused,
         };
@@ -161,7 +188,13 @@ impl Transactions {
             Err(text) => return core.fail(session, id, &text),
         };
         for (place, (part, share)) in parts.iter().zip(&shares).enumerate() {
-            let is_own = |request| matches!(runners[request], Runner::One(part) if part == place);
+            if let Some(login) = login.as_ref().filter(|_| logins.contains(&share.server)) {
+                // The logins after the scripts must succeed. Redis may omit the reply to one that
+                // fails, so another reply follows.
+                core.ask(part.lease, ids::AUTH, Kind::Swallow, &login.as_proxy);
+                core.push_swallowed(part.lease, ids::PING, &[b"PING"]);
+            }
+            let is_own = |request: usize| runners[request].only_part() == Some(place);
             let scripts = QueuedScripts::prepare(core, (session, part.lease), &transaction, is_own);
             queue_share(core, session, part.lease, share, scripts);
         }
@@ -374,6 +407,11 @@ impl Transactions {
     ) {
         if elements(reply).is_some() {
             self.run_followers(core, backend, session, sequence);
+        }
+        let is_refused_login = |element: &[u8]| element.starts_with(b"-WRONGPASS");
+        if read::elements(reply).is_some_and(|mut all| all.any(is_refused_login)) {
+            // It may still be logged in as the user of a script.
+            core.fail_backend(backend, AUTH_REFUSED);
         }
         let guarded = self.guards.remove(&backend);
         if let Some(guarded) = &guarded {

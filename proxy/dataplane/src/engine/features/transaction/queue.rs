@@ -5,7 +5,7 @@ use super::{Item, Queued, Transaction, Transactions, concerns_all};
 use crate::command::{self, CommandId, FanOut, Flags, Local, Route, Sort, ids};
 use crate::engine::core::routing::walk;
 use crate::engine::core::servers::flush::flush_request;
-use crate::engine::core::{Call, Core, Flags as SessionFlags, Flow, is_reserved, runs_script};
+use crate::engine::core::{Call, Core, Flow, is_reserved, runs_script};
 use crate::ids::SessionId;
 use crate::resp::encode;
 use crate::resp::request::strict_integer;
@@ -15,7 +15,6 @@ use std::mem::take;
 impl Transaction {
     /// Adds a request for servers.
     fn add(&mut self, command: CommandId, bytes: &[u8]) {
-        self.overtaken = self.overtaken.or(self.late);
         self.bytes.extend_from_slice(bytes);
         self.requests += 1;
         self.queue.push(Queued::Server { command, end: self.bytes.len() });
@@ -28,7 +27,6 @@ impl Transactions {
         let Some(transaction) = self.open.get_mut(&session) else { return };
         let (bytes, walks) = (take(&mut transaction.bytes), take(&mut transaction.walks));
         let (mut errors, mut start) = (errors.into_iter().enumerate(), 0);
-        let late = transaction.late.take();
         transaction.requests = 0;
         for queued in take(&mut transaction.queue) {
             let Queued::Server { command, end } = queued else {
@@ -45,7 +43,6 @@ impl Transactions {
             }
             start = end;
         }
-        transaction.late = late;
         // So the slots are found again, from the requests that remain.
         (transaction.slots, transaction.has_keyless) =
             (Default::default(), transaction.requests > 0);
@@ -157,19 +154,12 @@ impl Transactions {
     /// Queues a write that concerns every server.
     fn queue_fan_out(&mut self, core: &mut Core, call: Call<'_>, what: FanOut) -> Flow {
         let Call { session, id, request } = call;
-        // Servers run a transaction with the permissions of such a user, who may not see the
-        // reserved keys.
-        let acts = core.sessions[session].flags.contains(SessionFlags::ACTS);
         let database = self.next_database(core, session);
         let bytes = match what {
-            _ if acts => None,
             FanOut::FlushDb | FanOut::FlushAll => flush_request(database, what, request),
             _ => core.with_library_checks(id, request).or_else(|| Some(request.bytes.to_vec())),
         };
         let Some(bytes) = bytes else {
-            if acts && let Some(transaction) = self.open.get_mut(&session) {
-                transaction.late = Some(id);
-            }
             // With a wrong syntax it fails when it runs.
             return self.queue_after(core, call);
         };
@@ -181,10 +171,8 @@ impl Transactions {
 
     fn queue_listing(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
         let Call { session, id, request } = call;
-        // Such a user may not see the reserved keys; see `queue_fan_out`.
-        let acts = core.sessions[session].flags.contains(SessionFlags::ACTS);
         let is_of_node = !core.share_of(session).is_all();
-        if acts || is_of_node || !core.is_whole(self.next_database(core, session)) {
+        if is_of_node || !core.is_whole(self.next_database(core, session)) {
             return self.queue_after(core, call);
         }
         let bytes = listing::request_for(request);

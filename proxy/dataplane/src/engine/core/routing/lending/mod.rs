@@ -517,7 +517,7 @@ impl Core {
         step: Step,
         questions: Vec<Question>,
     ) -> Flow {
-        let lane = self.sessions[session].own_lane();
+        let lane = self.sessions[session].lane();
         let to = |question: &Question| (question.server, question.slot);
         let places: Vec<(u16, u16)> = questions.iter().map(to).collect();
         let mut backends: Vec<BackendId> =

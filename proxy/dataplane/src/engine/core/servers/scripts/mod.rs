@@ -156,7 +156,7 @@ impl Core {
     pub(crate) fn send_script(&mut self, call: Call<'_>, backend: BackendId) -> Flow {
         let Call { session, id, request } = call;
         if let Some(flow) =
-            self.refuse_debugged(call).or_else(|| self.refuse_script(session, id, backend))
+            self.refuse_debugged(call).or_else(|| self.await_login(session, id, backend))
         {
             return flow;
         }
@@ -276,8 +276,7 @@ impl Core {
         let may_use_loader = !needs_loading && company != Company::Transaction;
         let substitute =
             self.substitute(self.backends[backend].group, call, (digest, may_use_loader));
-        // A restricted user may be allowed only EVAL.
-        if is_by_digest || needs_loading && self.backends[backend].user == 0 {
+        if needs_loading {
             self.load_script(backend, substitute.as_ref().map_or(digest, |it| it.checked.digest));
         }
         let Substitute { checked, more } = substitute?;

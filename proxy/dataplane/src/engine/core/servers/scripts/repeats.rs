@@ -53,8 +53,7 @@ impl Core {
     ) -> bool {
         let target = &self.backends[backend];
         let sent = target.loaded.as_ref().and_then(|loaded| loaded.texts.get(&checked.digest));
-        // A restricted user may be allowed only EVAL.
-        let Some(offset) = sent.filter(|_| target.user == 0) else { return false };
+        let Some(offset) = sent else { return false };
         match company {
             Company::Alone => self.routes.is_steady,
             Company::Pipeline => {
