@@ -259,3 +259,26 @@ fn a_script_keeps_the_tracking_of_its_session_and_adds_its_own_keys() {
         assert_eq!(app.read(), Value::Push(vec![Value::bulk("invalidate"), keys]));
     }
 }
+
+#[test]
+fn a_full_server_runs_the_first_script_of_a_restricted_user() {
+    let cluster = scripting();
+    let mut app = cluster.client();
+    app.pipeline(&["AUTH app secret", "SET app:{x} 1"]);
+    for server in &cluster.backends {
+        assert_eq!(direct(server).run("CONFIG SET maxmemory 1"), Value::ok());
+    }
+    assert_eq!(eval(&mut app, "return redis.call('del', KEYS[1])"), Value::Integer(1));
+}
+
+#[test]
+fn a_flush_saves_with_the_permissions_of_the_proxy_also_behind_a_script() {
+    let users = "users = [{ name = 'default', no_password = true, commands = '+@all -config', \
+                 keys = ['*'] }]";
+    let cluster = Cluster::with(|options| options.set(users));
+    let replies = cluster.client().pipeline(&["MULTI", "EVAL return(1) 5 a", "FLUSHALL", "EXEC"]);
+    assert_eq!(replies[3].items()[1], Value::ok());
+    for server in &cluster.backends {
+        assert_eq!(server.client().run("ACL LOG"), Value::Array(Vec::new()));
+    }
+}

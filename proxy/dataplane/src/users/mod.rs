@@ -16,7 +16,7 @@ mod show;
 #[cfg(test)]
 mod tests;
 
-use crate::command::CommandId;
+use crate::command::{CommandId, ids};
 use crate::resp::Request;
 pub use central::CentralUsers;
 use codis_proto::meta::v1::UserLimits;
@@ -142,6 +142,12 @@ impl User {
     #[must_use]
     pub fn may_run(&self, id: CommandId) -> bool {
         self.sets().any(|set| set.commands.may_have(id))
+    }
+
+    /// Whether its own permissions, without the selectors, allow SELECT of any database.
+    #[must_use]
+    pub fn may_select(&self) -> bool {
+        self.permissions.commands.has(ids::SELECT)
     }
 
     /// Checks whether the user may run this request.

@@ -105,3 +105,14 @@ fn random_rules_allow_what_they_allow_in_redis() {
     }
     assert!(allowed * 10 > refused && refused * 10 > allowed, "{allowed} and {refused}");
 }
+
+#[test]
+fn a_selector_that_older_servers_refuse_still_allows_the_requests_beside_a_script() {
+    let bed = Bed::start(1);
+    bed.admin.run("user set app on nopass ~a:* +@all (~b:* +get -delex)");
+    let mut client = logged_in(&bed.proxies[0], "app any");
+    let (script, get) = ("EVAL return(1) 1 a:{x}", "GET b:{x}");
+    let replies = client.pipeline(&[script, get, "MULTI", script, get, "EXEC"]);
+    let expected = [Value::Integer(1), Value::NullBulk];
+    assert_eq!((&replies[..2], replies[5].items()), (&expected[..], &expected[..]));
+}

@@ -149,6 +149,9 @@ impl Engine {
                 Later::Run(bytes) => {
                     (self.run_queued(session, &bytes) == Flow::Wait).then_some(Later::Run(bytes))
                 }
+                Later::Save(reply) if self.core.send_as_user(session, false).is_some() => {
+                    Some(Later::Save(reply))
+                }
                 Later::Save(reply) => {
                     self.fans.after_flush(&mut self.core, session, reply);
                     None

@@ -29,9 +29,10 @@ impl Engine {
     /// Whether a request gets the same reply on the connections of its user, and these are ready.
     fn may_follow(&mut self, call: Call<'_>) -> bool {
         let Call { session, id, request } = call;
-        let is_unchanged = matches!(id.command().route, Route::Key | Route::Split(_));
+        let has_same_reply = matches!(id.command().route, Route::Key | Route::Split(_))
+            && self.core.has_same_rights_at_servers(session);
         let lane = self.core.sessions[session].lane();
-        if !is_unchanged || request.bytes.len() >= APART_BYTES_MIN {
+        if !has_same_reply || request.bytes.len() >= APART_BYTES_MIN {
             return false;
         }
         let Some(slots) = self.slots_concerned(call) else { return false };

@@ -209,6 +209,8 @@ pub(crate) struct Multi {
     /// EXEC or DISCARD will follow the queued requests, even if the session ends. Slots that leave
     /// the server wait for that.
     pub(crate) promised: bool,
+    /// The queued requests log in as a restricted user, and as the proxy again.
+    pub(crate) has_logins: bool,
     /// Why the server refused to queue a request of a transaction. The error of EXEC does not say
     /// why.
     pub(crate) refused: Option<Box<[u8]>>,
@@ -585,11 +587,6 @@ impl Backend {
     pub(crate) fn lane(&self) -> Lane {
         let Self { database, protocol, no_touch, user, .. } = *self;
         Lane { database, protocol, no_touch, tracker: None, user, heavy_us: 0 }
-    }
-
-    /// Whether it is logged in as a lane needs. A restricted user may not be allowed to SELECT.
-    pub(crate) fn has_login_of(&self, lane: Lane) -> bool {
-        self.user == lane.user && (lane.user == 0 || self.database == lane.database)
     }
 
     /// Clears the state of the lost connection, with its requests in flight.

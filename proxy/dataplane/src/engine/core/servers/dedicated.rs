@@ -191,18 +191,17 @@ impl Core {
     }
 
     fn idle_connection(&mut self, server: u16, lane: Lane) -> Option<BackendId> {
-        let Self { routes, backends, .. } = self;
-        let idle = &mut routes.servers[usize::from(server)].dedicated.idle;
         let fits = |backend: &BackendId| {
-            let backend = &backends[*backend];
+            let backend = &self.backends[*backend];
             // A pending request that unblocks its last command could unblock the next one instead.
             backend.protocol == lane.protocol
-                && backend.has_login_of(lane)
+                && self.has_login_of(backend, lane)
                 && backend.owes_nothing()
                 && backend.lease.unblocks == 0
         };
-        let place = idle.iter().rposition(fits)?;
-        Some(idle.swap_remove(place))
+        let server = usize::from(server);
+        let place = self.routes.servers[server].dedicated.idle.iter().rposition(fits)?;
+        Some(self.routes.servers[server].dedicated.idle.swap_remove(place))
     }
 
     /// Closes an idle connection if the limit has been reached.

@@ -240,9 +240,10 @@ impl Core {
         let target = &mut self.backends[backend];
         let mut reply = std::mem::take(&mut target.reply.partial);
         reply.extend_from_slice(bytes);
-        match target.handshake.login.as_mut().map(|login| login.take(&reply)) {
+        let Handshake { login, greeting, .. } = &mut target.handshake;
+        match login.as_mut().map(|login| login.take(&reply, greeting)) {
             Some(Ok(true)) => return self.on_ready(backend),
-            Some(Ok(false)) => return,
+            Some(Ok(false)) => return self.mark_dirty(backend),
             Some(Err(error)) => return self.on_login_failed(backend, error),
             None => {}
         }

@@ -12,9 +12,6 @@ use codis_conventions::errors::ErrorClass;
 pub(crate) const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 pub(crate) const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
-/// Why a connection ends whose server no longer accepts the proxy's password.
-pub(crate) const AUTH_REFUSED: &str = "the server refused AUTH (see product_auth)";
-
 /// How long a server counts as not supporting RESP3, in microseconds. It may be upgraded in the
 /// meantime.
 const RESP2_ONLY_US: u64 = 10_000_000;
@@ -263,7 +260,7 @@ impl Core {
             return self.on_killed(backend, reply);
         }
         if entry.command == ids::AUTH && reply != b"+OK\r\n" {
-            return self.fail_backend(backend, AUTH_REFUSED);
+            return self.fail_backend(backend, "the server refused AUTH (see product_auth)");
         }
         // A SELECT in the transaction has this command too, but is answered with QUEUED.
         if entry.command == ids::MULTI && reply == b"+OK\r\n" {

@@ -108,7 +108,7 @@ impl Core {
         let fits = |backend: &&BackendId| {
             let backend = self.backends.get(**backend);
             backend.is_some_and(|backend| {
-                !backend.retired && backend.address == address && backend.has_login_of(lane)
+                !backend.retired && backend.address == address && self.has_login_of(backend, lane)
             })
         };
         if let Some(known) = self.tracked(session).and_then(|it| it.connections.iter().find(fits)) {

@@ -15,7 +15,7 @@ use crate::engine::core::connections::backend::Refusal;
 use crate::engine::core::connections::login::PendingLogin;
 use crate::engine::core::{Backend, Core, Event, Flags, Flow, Lane, Role, State};
 use crate::ids::{BackendId, SessionId};
-use crate::resp::{encode, read, write};
+use crate::resp::{encode, read};
 use crate::users::{DEFAULT, User};
 use codis_conventions::text::without_arguments;
 use std::collections::BTreeSet;
@@ -40,17 +40,7 @@ impl Core {
         let target = &mut self.backends[backend];
         let user = self.users.get(target.user - 1);
         let user = user.at_servers(&self.settings.product_auth);
-        let greeting = &mut target.handshake.greeting;
-        write::request(greeting, &[b"MULTI"]);
-        for rules in &user.rules {
-            let mut words: Vec<&[u8]> = vec![b"ACL", b"SETUSER", user.name.as_bytes()];
-            words.extend(rules.words.iter().map(Vec::as_slice));
-            write::request(greeting, &words);
-        }
-        write::request(greeting, &[b"EXEC"]);
-        write::request(greeting, &[b"AUTH", user.name.as_bytes(), user.password.as_bytes()]);
-        let needed = user.rules.iter().map(|rules| rules.needed).collect();
-        target.handshake.login = Some(PendingLogin::new(needed));
+        target.handshake.login = Some(PendingLogin::begin(user, &mut target.handshake.greeting));
         self.mark_dirty(backend);
     }
 
@@ -171,6 +161,19 @@ impl Core {
             target.break_watch();
             self.emit(Event::LaneChanged(session));
         }
+    }
+
+    /// Whether the session's server user is sure to be allowed what its user is. A server drops a
+    /// whole selector if it lacks one of its commands.
+    pub(crate) fn has_same_rights_at_servers(&self, session: SessionId) -> bool {
+        let (_, selectors) = self.user(session).permissions();
+        selectors.is_empty()
+    }
+
+    /// Whether a connection is logged in as a lane needs, and can get to the lane's database.
+    pub(super) fn has_login_of(&self, backend: &Backend, lane: Lane) -> bool {
+        let may_select = || lane.user == 0 || self.users.get(lane.user - 1).may_select();
+        backend.user == lane.user && (backend.database == lane.database || may_select())
     }
 
     /// Whether servers have to check the scripts of a session.

@@ -116,7 +116,8 @@ impl Transactions {
         let as_user = restricts
             && watcher.is_none()
             && matches!(location, Location::At(_))
-            && transaction.is_sent_unchanged();
+            && transaction.is_sent_unchanged()
+            && core.has_same_rights_at_servers(session);
         if core.send_as_user(session, as_user).is_some() {
             return self.offer_exec_again(core, session, transaction);
         }

@@ -24,7 +24,7 @@ use super::exec::elements;
 use super::{Queued, Transaction, Transactions};
 use crate::command::{CommandId, ids};
 use crate::engine::core::servers::health::command_of_exec;
-use crate::engine::core::servers::requests::{AUTH_REFUSED, EXEC, MULTI};
+use crate::engine::core::servers::requests::{EXEC, MULTI};
 use crate::engine::core::{Body, Core, Flow, InFlight, Kind, Location, Replies, Stall};
 use crate::engine::features::transaction::division::{divide, refuse_queue, server_at, shares};
 use crate::engine::features::transaction::exec::exec_nothing;
@@ -188,7 +188,9 @@ impl Transactions {
             Err(text) => return core.fail(session, id, &text),
         };
         for (place, (part, share)) in parts.iter().zip(&shares).enumerate() {
-            if let Some(login) = login.as_ref().filter(|_| logins.contains(&share.server)) {
+            let login = login.as_ref().filter(|_| logins.contains(&share.server));
+            core.backends[part.lease].multi.has_logins = login.is_some();
+            if let Some(login) = login {
                 // The logins after the scripts must succeed. Redis may omit the reply to one that
                 // fails, so another reply follows.
                 core.ask(part.lease, ids::AUTH, Kind::Swallow, &login.as_proxy);
@@ -408,10 +410,9 @@ impl Transactions {
         if elements(reply).is_some() {
             self.run_followers(core, backend, session, sequence);
         }
-        let is_refused_login = |element: &[u8]| element.starts_with(b"-WRONGPASS");
-        if read::elements(reply).is_some_and(|mut all| all.any(is_refused_login)) {
-            // It may still be logged in as the user of a script.
-            core.fail_backend(backend, AUTH_REFUSED);
+        if core.backends.get(backend).is_some_and(|it| it.multi.has_logins) && may_stay_user(reply)
+        {
+            core.fail_backend(backend, "it may still be logged in as the user of a script");
         }
         let guarded = self.guards.remove(&backend);
         if let Some(guarded) = &guarded {
@@ -446,6 +447,13 @@ impl Transactions {
         core.command_stats(ids::EXEC).calls += u64::from(outcome.is_ok());
         self.answer_exec(core, session, sequence, transaction, outcome);
     }
+}
+
+/// Whether the reply to EXEC of a part with logins leaves the last one in doubt. A reply that nobody
+/// has read is empty. Redis 7.2 and newer omit a failed login, so their reply ends in a timeout.
+fn may_stay_user(reply: &[u8]) -> bool {
+    let is_refused = |element: &[u8]| element.starts_with(b"-WRONGPASS");
+    reply == b"*0\r\n" || read::elements(reply).is_some_and(|mut all| all.any(is_refused))
 }
 
 /// Gets a connection for each share. The guard's share uses the watching connection.
