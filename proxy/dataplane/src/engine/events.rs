@@ -170,6 +170,7 @@ impl Engine {
         for server in self.core.servers_replaced_by(topology) {
             self.renew(server, "its address belongs to another process now");
         }
+        self.core.outdate_checks(topology);
         let leaves = self.core.begin_drains(topology);
         self.on_slots_leave(&leaves, Some(topology));
         let leaving = self.pubsub.slots_that_leave(&self.core, topology);

@@ -69,7 +69,7 @@ impl Core {
             return false;
         };
         let Some(target) = self.sessions.get(session) else { return false };
-        if target.in_flight() != 1 {
+        if target.in_flight() != 1 || self.has_outdated_checks(entry) {
             return false;
         }
         let lane = target.lane();

@@ -3,7 +3,7 @@
 //! A request is *held* if it cannot have run, because its bytes never left the proxy, or if it only
 //! reads. It goes to the server that has its keys next: the new master, or the same one when it is
 //! back. Otherwise it fails, `failover_wait` after it has arrived. A write that was sent is never
-//! sent again. A transaction counts as one request.
+//! sent again, nor is a script whose checks are out of date. A transaction counts as one request.
 //!
 //! **Order.** A session with held requests takes no new ones, and all of them are sent together, in
 //! their order. A read is not held if a later write of its session to one of its slots was sent,
@@ -273,7 +273,8 @@ impl Core {
     }
 
     fn fate(&mut self, session: SessionId, held: &Held) -> Fate {
-        if !self.is_open(session) {
+        let is_outdated = held.unit.iter().any(|(entry, _)| self.has_outdated_checks(entry));
+        if !self.is_open(session) || is_outdated {
             return Fate::Fail;
         }
         let origin = &held.origin;

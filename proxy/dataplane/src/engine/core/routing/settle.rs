@@ -56,7 +56,7 @@ struct Drain {
     marks: Vec<Mark>,
 }
 
-/// Replies on the proxy's own connections, which an epoch waits for in addition to drains.
+/// Replies that an epoch waits for in addition to drains.
 #[derive(Debug)]
 struct Answers {
     /// The epoch before the one that waits.

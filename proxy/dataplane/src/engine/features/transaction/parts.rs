@@ -25,6 +25,7 @@ use super::{Queued, Transaction, Transactions};
 use crate::command::{CommandId, ids};
 use crate::engine::core::servers::health::command_of_exec;
 use crate::engine::core::servers::requests::{EXEC, MULTI};
+use crate::engine::core::servers::scripts::checks_differ;
 use crate::engine::core::{Body, Core, Flow, InFlight, Kind, Location, Replies, Stall};
 use crate::engine::features::transaction::division::{divide, refuse_queue, server_at, shares};
 use crate::engine::features::transaction::exec::exec_nothing;
@@ -32,9 +33,8 @@ use crate::engine::features::transaction::scripts::QueuedScripts;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{encode, read};
 use crate::slots::SlotSet;
-use crate::topology::{Address, Process};
+use crate::topology::{Address, Process, Topology};
 use codis_conventions::errors::ErrorClass;
-use codis_state::placement::Placement;
 use std::sync::Arc;
 
 /// The parts of a transaction, from EXEC on.
@@ -44,8 +44,8 @@ pub(super) struct Parts {
     /// Which parts run each request that is queued for servers.
     runners: Vec<Runner>,
     round: Round,
-    /// The placement rules by which it was divided.
-    placement: Arc<Placement>,
+    /// The topology by which it was divided.
+    topology: Arc<Topology>,
     /// The part of the server with the watched keys.
     guard: Option<usize>,
 }
@@ -205,8 +205,8 @@ impl Transactions {
         }
         let round = Round::Queuing(Replies::of(parts.len()));
         core.sessions[session].stall = Stall::Queuing;
-        let placement = Arc::clone(&core.routes.topology.placement);
-        let parts = Some(Parts { parts, runners, round, placement, guard });
+        let topology = Arc::clone(&core.routes.topology);
+        let parts = Some(Parts { parts, runners, round, topology, guard });
         self.offer_exec_again(core, session, Transaction { parts, ..transaction })
     }
 
@@ -318,10 +318,15 @@ impl Transactions {
         }
     }
 
-    /// Whether every part is queued at the server that has its keys now.
+    /// Whether every part is queued at the server that has its keys now, with the right checks.
     fn are_in_place(&mut self, core: &mut Core, session: SessionId) -> bool {
-        let placement = Arc::clone(&core.routes.topology.placement);
-        if self.parts_of(session).is_some_and(|parts| parts.placement != placement) {
+        let now = &core.routes.topology;
+        let has_script = self.open.get(&session).is_some_and(Transaction::runs_script);
+        let is_outdated = |then: &Arc<Topology>| {
+            then.placement != now.placement
+                || has_script && !Arc::ptr_eq(then, now) && checks_differ(then, now)
+        };
+        if self.parts_of(session).is_some_and(|parts| is_outdated(&parts.topology)) {
             return false;
         }
         let parts = self.parts_of(session).into_iter().flat_map(|parts| &parts.parts);
@@ -449,8 +454,9 @@ impl Transactions {
     }
 }
 
-/// Whether the reply to EXEC of a part with logins leaves the last one in doubt. A reply that nobody
-/// has read is empty. Redis 7.2 and newer omit a failed login, so their reply ends in a timeout.
+/// Whether the reply to EXEC of a part with logins leaves the last one in doubt. A reply that
+/// nobody has read is empty. Redis 7.2 and newer omit a failed login, so their reply ends in a
+/// timeout.
 fn may_stay_user(reply: &[u8]) -> bool {
     let is_refused = |element: &[u8]| element.starts_with(b"-WRONGPASS");
     reply == b"*0\r\n" || read::elements(reply).is_some_and(|mut all| all.any(is_refused))

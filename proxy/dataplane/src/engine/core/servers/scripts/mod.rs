@@ -10,10 +10,12 @@
 //!
 //! [`checks`] sends a script with checks of its keys in place of the client's, and [`repeats`]
 //! leaves its text out where it can. [`functions`] does the same for functions. [`replies`] hides
-//! all that from the client. With one group, [`watch`] chooses some calls for checks.
+//! all that from the client. With one group, [`watch`] chooses some calls for checks. [`outdated`]
+//! handles calls whose topology has changed.
 
 mod checks;
 mod functions;
+mod outdated;
 mod repeats;
 mod replies;
 mod watch;
@@ -30,6 +32,7 @@ use ahash::AHashMap;
 use checks::{Checked, Substitute};
 use codis_service::hex::hex;
 use codis_state::scripts::{BYTES_MAX, Digest, Library, News, OWN, SCRIPTS_MAX, Script, digest};
+pub(crate) use outdated::checks_differ;
 pub(crate) use repeats::{Company, Retry};
 use sha1::{Digest as _, Sha1};
 use std::rc::Rc;
@@ -85,6 +88,8 @@ pub(crate) struct Scripts {
     functions: AHashMap<u32, functions::Functions>,
     /// Until when more flushes of scripts are expected, in microseconds.
     flushes_until_us: u64,
+    /// When the topology has last changed the checks of calls, in microseconds.
+    checks_changed_us: Option<u64>,
 }
 
 impl Scripts {

@@ -109,7 +109,7 @@ impl Core {
         let target = &self.backends[backend];
         let is_safe =
             is_last && self.routes.is_steady && target.takes_requests() && !target.retired;
-        let Some(again) = again.filter(|_| is_safe) else {
+        let Some(again) = again.filter(|_| is_safe && !self.has_outdated_checks(entry)) else {
             return Some(Retry::Failed(encode::error(
                 "ERR the script has not run, because the server has just lost its scripts: send \
                  it again",
