@@ -6,6 +6,9 @@ use memchr::memmem;
 /// What precedes the length of the client's code, at the very end.
 pub const BEFORE_LENGTH: &[u8] = b"--codis:";
 
+/// What separates the checks from the code that calls them.
+pub const AFTER_CHECKS: &[u8] = b";(function() ";
+
 /// Larger libraries get no checks.
 pub const CHECKED_BYTES_MAX: usize = 999_999;
 
@@ -20,4 +23,12 @@ pub fn original(library: &[u8]) -> &[u8] {
         code.starts_with(b"#!").then_some(code)
     };
     inner().unwrap_or(library)
+}
+
+/// Whether a library has checks that keep its functions away from the copies of moves. Those of
+/// release 0.5 do not.
+#[must_use]
+pub fn guards_copies(library: &[u8]) -> bool {
+    let checks = memmem::find(library, AFTER_CHECKS).filter(|_| original(library) != library);
+    checks.is_some_and(|end| memmem::find(&library[..end], b"state.copies").is_some())
 }

@@ -225,3 +225,20 @@ fn a_user_who_may_call_one_function_or_only_eval_gets_the_checks_too() {
         assert_eq!(client.call(&request), Value::ok());
     }
 }
+
+#[test]
+fn checks_that_do_not_know_copies_are_renewed_when_scripts_are_only_reported() {
+    let Some(bed) = start() else { return };
+    let mut master = bed.servers[0][0].client();
+    let code = |master: &mut Client| {
+        let list = master.run("FUNCTION LIST WITHCODE");
+        list.items()[0].items().last().expect("the code").text()
+    };
+    assert_eq!(bed.proxies[0].client().call(&["FUNCTION", "LOAD", LIBRARY]).text(), "shop");
+    let newest = code(&mut master);
+    let older = newest.replace("state.copies", "state.nothing");
+    assert_eq!(master.call(&["FUNCTION", "LOAD", "REPLACE", &older]).text(), "shop");
+    assert_ne!(code(&mut master), newest);
+    bed.admin.run("config set script_keys=report");
+    eventually("it has the newest checks", || code(&mut master) == newest);
+}

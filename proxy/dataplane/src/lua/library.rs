@@ -7,7 +7,7 @@
 use super::plan::{self, Check};
 use super::text::{checks, marked, part, parts_for, replaced};
 use super::{is_lua, parse, split_shebang};
-use codis_conventions::library::{BEFORE_LENGTH, CHECKED_BYTES_MAX, original};
+use codis_conventions::library::{AFTER_CHECKS, BEFORE_LENGTH, CHECKED_BYTES_MAX, original};
 use memchr::memmem;
 
 /// What the name of a twin begins with.
@@ -21,10 +21,14 @@ pub(crate) fn with_checks(library: &[u8]) -> Option<Vec<u8>> {
     rewritten(library, b"description")
 }
 
-/// A library with checks, for the leader to replace one without. `None` if it cannot have any.
+/// A library with checks, for the leader to replace one with none or with older ones. `None` if it
+/// cannot have any.
 #[must_use]
 pub fn with_added_checks(library: &[u8]) -> Option<Vec<u8>> {
-    rewritten(library, &[b"'", ADDED, b"'"].concat())
+    match original(library) == library {
+        true => rewritten(library, &[b"'", ADDED, b"'"].concat()),
+        false => with_checks(library),
+    }
 }
 
 /// `description` is the Lua expression for that of each twin.
@@ -50,7 +54,7 @@ fn rewritten(library: &[u8], description: &[u8]) -> Option<Vec<u8>> {
         b"local __codis_context,__codis_state,__codis_keys='' ",
         &replaced(&checks, b"__codis_rules", b"cjson.decode(state.rest)"),
         &replaced(&register, b"__codis_end", part("end")),
-        b";(function() ",
+        AFTER_CHECKS,
         &marked(code, &plan.checks),
         b"\nend)()\n--[",
         &close[1..],

@@ -1,5 +1,6 @@
 //! Adds the checks of `script_keys` to function libraries that lack them: those from before release
-//! 0.5, and those that were loaded without a proxy.
+//! 0.5, and those that were loaded without a proxy. It also renews the checks of 0.5, if scripts
+//! have to be kept away from copies.
 //!
 //! The leader reads a master's libraries whenever their numbers in INFO change, or a proxy reports
 //! a function without checks. A proxy writes the checks, because they follow from its command
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use codis_backup::BackupError;
 use codis_backup::capture::{Product, ServerConnection};
-use codis_conventions::library::{CHECKED_BYTES_MAX, original};
+use codis_conventions::library::{self, CHECKED_BYTES_MAX, original};
 use codis_conventions::reserved::ORDER_KEY;
 use codis_problems::Problem;
 use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
@@ -24,6 +25,7 @@ use codis_reconcile::{Operations, Polled};
 use codis_service::backoff::Backoff;
 use codis_state::compatibility::Compatibility;
 use codis_state::pairing;
+use codis_state::script_keys::guards_copies;
 use codis_state::settings::{self, Setting};
 use codis_state::version::V6;
 use parking_lot::Mutex;
@@ -61,6 +63,7 @@ struct Fingerprint {
     functions: Option<u64>,
     /// How often proxies have reported functions that are not known to lack checks.
     reports: u64,
+    guards_copies: bool,
 }
 
 /// What the leader has found on the master of a group.
@@ -142,7 +145,8 @@ impl Libraries {
             let mut has_failed = false;
             for (group, fingerprint) in self.due().await {
                 let mut examined = Examined::default();
-                match self.examine(group, &mut examined.unchecked).await {
+                match self.examine(group, fingerprint.guards_copies, &mut examined.unchecked).await
+                {
                     // The same plain code may be loaded again before a poll has seen the checks.
                     Ok(true) => {}
                     Ok(false) => examined.fingerprint = Some(fingerprint),
@@ -162,7 +166,8 @@ impl Libraries {
 
     /// The groups whose libraries may have changed. Forgets those that have none.
     async fn due(&self) -> BTreeMap<u32, Fingerprint> {
-        let masters = self.node.read_stale(|state| masters(state.data())).await.unwrap_or_default();
+        let read = self.node.read_stale(|it| (masters(it.data()), guards_copies(it.data())));
+        let (masters, guards_copies) = read.await.unwrap_or_default();
         let poll = self.servers.polled();
         let polled = |(group, address): (u32, String)| Some((group, poll.get(&address)?));
         let mut masters: BTreeMap<_, _> = masters.into_iter().filter_map(polled).collect();
@@ -173,8 +178,13 @@ impl Libraries {
         let fingerprint = |(group, master): (&u32, &&Polled)| {
             let (run_id, memory) = (master.last.stored_run_id(), &master.last.info.memory);
             let (libraries, functions) = (memory.libraries, memory.functions);
-            let fingerprint =
-                Fingerprint { run_id: run_id.to_owned(), libraries, functions, reports };
+            let fingerprint = Fingerprint {
+                run_id: run_id.to_owned(),
+                libraries,
+                functions,
+                reports,
+                guards_copies,
+            };
             master.error.is_none().then_some((*group, fingerprint))
         };
         let mut due: BTreeMap<_, _> = masters.iter().filter_map(fingerprint).collect();
@@ -192,12 +202,15 @@ impl Libraries {
     async fn examine(
         &self,
         group: u32,
+        guards_copies: bool,
         unchecked: &mut Option<BTreeSet<String>>,
     ) -> Result<bool, LibraryError> {
         let view = self.product.view(true).await?;
         let connect = || ServerConnection::master(&*self.product, &view, group);
         let mut plain = swap::list(&mut connect().await?, "*").await?;
-        plain.retain(|library| original(&library.code) == library.code);
+        plain.retain(|Library { code, .. }| {
+            original(code) == code || guards_copies && !library::guards_copies(code)
+        });
         let (mut left, mut result, mut is_changed) = (BTreeSet::new(), Ok(()), false);
         for library in plain {
             // A connection is of no use after a failure.
@@ -219,7 +232,7 @@ impl Libraries {
         mut master: ServerConnection,
         library: &Library,
     ) -> Result<bool, LibraryError> {
-        if library.code.len() > CHECKED_BYTES_MAX {
+        if original(&library.code).len() > CHECKED_BYTES_MAX {
             return Ok(false);
         }
         let Some(checked) = self.links.add_checks(library.code.clone()).await? else {
