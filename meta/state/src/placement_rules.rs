@@ -296,6 +296,9 @@ fn check_calm(data: &pb::State) -> Result<(), Refusal> {
 
 /// Records that a group no longer has keys from earlier rules.
 pub(super) fn swept(data: &mut pb::State, change: &pb::PlacementSwept) -> Result<(), Refusal> {
+    if data.version >= crate::version::V6 && change.number > 0 {
+        super::sweeps::record_of_rules(data, change.group, change.number);
+    }
     forget_leftovers(data, change.group);
     Ok(())
 }

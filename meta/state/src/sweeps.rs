@@ -33,7 +33,7 @@ pub(super) fn record(data: &mut pb::State, group: u32, number: u64, swept: &[u32
             hour,
             run_id: run_id.clone(),
             receipt: receipt.cloned(),
-            slots: Vec::new(),
+            ..Default::default()
         };
         let sweep = by_history.entry(history(receipt)).or_insert_with(first);
         sweep.slots.extend(slots);
@@ -49,17 +49,29 @@ pub(super) fn record(data: &mut pb::State, group: u32, number: u64, swept: &[u32
     };
     group.sweeps.retain(|earlier| {
         let is_continued = !is_exact
+            && !earlier.of_rules
             && (earlier.hour, &earlier.run_id) == (hour, &run_id)
             && swept.iter().any(|slot| is_of(earlier, slot));
         if is_continued {
             add(&earlier.slots, earlier.receipt.as_ref());
         }
-        !is_continued && !earlier.slots.is_empty()
+        earlier.of_rules || !is_continued && !earlier.slots.is_empty()
     });
     group.sweeps.extend(by_history.into_values());
     if !is_exact {
-        group.sweeps.drain(..group.sweeps.len().saturating_sub(COUNT_MAX));
+        let surplus = group.sweeps.len().saturating_sub(COUNT_MAX);
+        group.sweeps.extract_if(..surplus, |sweep| !sweep.of_rules).for_each(drop);
     }
+}
+
+/// Records a sweep of the old copies of placement rules. Data that includes it has all earlier
+/// ones.
+pub(super) fn record_of_rules(data: &mut pb::State, group: u32, number: u64) {
+    let Some(group) = data.groups.get_mut(&group) else { return };
+    let run_id = group.servers.first().map(|master| master.run_id.clone()).unwrap_or_default();
+    group.sweeps.retain(|earlier| !earlier.of_rules);
+    let hour = data.hours;
+    group.sweeps.push(pb::Sweep { number, hour, run_id, of_rules: true, ..Default::default() });
 }
 
 /// The part of a receipt that stays the same while its server writes on.

@@ -1033,6 +1033,9 @@ pub struct Sweep {
     /// The run id of the master that was swept. That process cannot have older data.
     #[prost(string, tag = "5")]
     pub run_id: ::prost::alloc::string::String,
+    /// It has removed the old copies of placement rules, and has no slots. Since cluster version 6.
+    #[prost(bool, tag = "6")]
+    pub of_rules: bool,
 }
 /// Why a failover may lose more than a second of acknowledged writes. Since cluster version 4.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2331,6 +2334,9 @@ pub struct PlacementAdvance {
 pub struct PlacementSwept {
     #[prost(uint32, tag = "1")]
     pub group: u32,
+    /// See `Sweep.number`; 0 if the server has got none. Since cluster version 6.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupPromoteBegin {

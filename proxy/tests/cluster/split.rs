@@ -171,3 +171,75 @@ fn a_stored_rule_per_queue_stays_until_the_advice_replaces_it() {
     bed.admin.run(&cure.replace('\'', ""));
     assert_eq!(client.call(&flow).integer(), 2);
 }
+
+/// The commands that delete and that keep the foreign keys of a master with older data.
+fn await_doubt(bed: &Bed) -> [String; 2] {
+    eventually("it is reported", || problems(bed, "OldCopiesKept").contains("may be old copies"));
+    let text = problems(bed, "OldCopiesKept");
+    [1, 3].map(|place| text.split('`').nth(place).expect("it has a command").to_owned())
+}
+
+fn await_rule_in_doubt(bed: &Bed) {
+    eventually("it waits", || bed.admin.run("placement list").contains("may be old copies"));
+}
+
+/// Moves a key from group 1 to group 2, and restarts group 1 with the data from before.
+fn with_returned_copy(key: &str, command: &str) -> Bed {
+    let mut bed = Bed::start(1);
+    bed.admin.run("config set script_keys=off");
+    let mut client = bed.proxies[0].client();
+    assert_eq!(client.call(&["SET", key, "old"]), Value::ok());
+    let older = bed.servers[0][0].snapshot();
+    bed.admin.run(command);
+    eventually("it is swept", || !bed.state().groups[&1].sweeps.is_empty());
+    assert_eq!(client.call(&["DEL", key]).integer(), 1);
+    bed.servers[0][0].restart_with(Some(&older));
+    bed
+}
+
+fn move_of(key: &str) -> String {
+    let slot = codis_conventions::slots::slot(key.as_bytes());
+    format!("slots migrate --beg {slot} --end {slot} --gid 2 --wait")
+}
+
+#[test]
+fn a_write_among_returned_copies_stays_until_an_operator_keeps_it() {
+    let key = key_on(1, "shop");
+    let bed = with_returned_copy(&key, &move_of(&key));
+    let (mut server, mut client) = (bed.servers[0][0].client(), bed.proxies[0].client());
+    assert_eq!(server.call(&["SET", &key, "live"]), Value::ok());
+    let [_, keep] = await_doubt(&bed);
+    assert_eq!(server.run("DEL __codis_swept__").integer(), 1, "as an eviction does");
+    bed.admin.run(&format!("placement add --keys shop:* --tag {} --detach", key_on(2, "tag")));
+    await_rule_in_doubt(&bed);
+    assert_eq!(server.run(&keep), Value::ok());
+    eventually("it is collected", || client.call(&["GET", &key]) == Value::bulk("live"));
+    eventually("nothing is reported", || problems(&bed, "OldCopiesKept").is_empty());
+}
+
+#[test]
+fn returned_copies_among_misplaced_keys_are_deleted_when_an_operator_says_so() {
+    let key = key_on(1, "shop");
+    let bed = with_returned_copy(&key, &move_of(&key));
+    let (mut server, misplaced) = (bed.servers[0][0].client(), key_on(2, "other"));
+    assert_eq!(server.call(&["SET", &misplaced, "live"]), Value::ok());
+    let [delete, _] = await_doubt(&bed);
+    assert_eq!(server.call(&["EXISTS", &key]).integer(), 1);
+    assert_eq!(server.run(&delete), Value::ok());
+    eventually("it is deleted", || server.call(&["EXISTS", &key]).integer() == 0);
+    eventually("nothing is reported", || problems(&bed, "OldCopiesKept").is_empty());
+    assert_eq!(server.call(&["GET", &misplaced]), Value::bulk("live"));
+}
+
+#[test]
+fn old_copies_of_a_rule_that_return_are_not_taken_for_misplaced_keys() {
+    let key = key_on(1, "shop");
+    let rule = format!("placement add --keys shop:* --tag {}", key_on(2, "tag"));
+    let bed = with_returned_copy(&key, &rule);
+    bed.admin.run("placement remove --keys shop:* --detach");
+    await_rule_in_doubt(&bed);
+    assert_eq!(bed.servers[0][0].client().call(&["DEL", &key]).integer(), 1);
+    eventually("it goes on", || json(&bed.admin, "placement list")["change"].is_null());
+    let mut client = bed.proxies[0].client();
+    eventually("it stays deleted", || client.call(&["GET", &key]) == Value::NullBulk);
+}

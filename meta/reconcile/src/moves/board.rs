@@ -31,6 +31,8 @@ struct Figures {
     slowest_barrier: Duration,
     /// Why groups keep their old copies.
     kept: BTreeMap<u32, Problem>,
+    /// Why groups keep keys that may be old copies.
+    doubts: BTreeMap<u32, Problem>,
     verdicts: Verdicts,
     keys_evicted: u64,
     /// By the run id of a target.
@@ -124,15 +126,17 @@ impl Board {
 
     /// Why a group keeps the old copies of moved keys; `None` if nothing is wrong.
     pub(super) fn keeps(&self, group: u32, why: Option<Problem>) {
-        let kept = &mut self.figures.lock().kept;
-        match why {
-            Some(why) if kept.get(&group) == Some(&why) => {}
-            Some(why) => {
-                tracing::warn!("{}", why.text);
-                kept.insert(group, why);
-            }
-            None => drop(kept.remove(&group)),
-        }
+        note(&mut self.figures.lock().kept, group, why);
+    }
+
+    /// Why a group keeps keys that may be old copies; `None` if it has none.
+    pub(super) fn doubts(&self, group: u32, why: Option<Problem>) {
+        note(&mut self.figures.lock().doubts, group, why);
+    }
+
+    /// Forgets the doubts of all other groups.
+    pub(super) fn keep_doubts_of(&self, is_swept: impl Fn(u32) -> bool) {
+        self.figures.lock().doubts.retain(|group, _| is_swept(*group));
     }
 
     /// Changes what is known about old copies.
@@ -234,7 +238,9 @@ impl Board {
         let full = || figures.sources.values().flat_map(|source| source.full.values());
         let evicts = evicting.iter().map(|server| problem!(TargetEvicts { server }));
         let late = figures.sources.values().flat_map(|source| source.delays(now));
-        let problems = figures.kept.values().chain(full()).cloned().chain(evicts).chain(late);
+        let kept = || figures.kept.values().chain(figures.doubts.values());
+        let (problems, kept) =
+            (kept().chain(full()).cloned().chain(evicts).chain(late), texts(kept()));
         api::Moves {
             problems: problems.collect(),
             evicting: evicting.into_iter().collect(),
@@ -245,9 +251,21 @@ impl Board {
             keys_moved: figures.keys_moved,
             bytes_moved: figures.bytes_moved,
             slowest_barrier_us: micros(figures.slowest_barrier),
-            kept: texts(figures.kept.values()),
+            kept,
             ..api::Moves::default()
         }
+    }
+}
+
+/// Sets or removes the problem of a group, and logs a new one.
+fn note(all: &mut BTreeMap<u32, Problem>, group: u32, why: Option<Problem>) {
+    match why {
+        Some(why) if all.get(&group) == Some(&why) => {}
+        Some(why) => {
+            tracing::warn!("{}", why.text);
+            all.insert(group, why);
+        }
+        None => drop(all.remove(&group)),
     }
 }
 

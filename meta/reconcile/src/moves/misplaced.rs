@@ -25,6 +25,7 @@ use super::keys::Named;
 use super::link::Link;
 use super::names::shown;
 use super::plan::{GroupMaster, Plan, are_in_force, place};
+use super::returned::{OldCopies, doubt};
 use super::trouble::Trouble;
 use super::walk::Page;
 use super::{Member, Mover, PENDING_MAX, Servers};
@@ -46,14 +47,23 @@ type Checksum = [u8; 8];
 /// What a leader remembers about misplaced keys, by the group that holds them.
 #[derive(Debug, Default)]
 pub(super) struct Records {
-    /// The conflicts that its log has named.
-    logged: BTreeSet<(u32, Named)>,
+    /// The keys that its log has named, each with the reason.
+    logged: BTreeSet<(u32, Named, String)>,
     /// The keys that it has copied and not deleted yet, with the run of the owner that has got
     /// them. Equal values would prove nothing: two counters may have got one increment each.
     copied: BTreeMap<(u32, Named), (String, Checksum)>,
 }
 
 impl Records {
+    /// Says once why a key needs an operator.
+    fn log(&mut self, holder: &GroupMaster, key: &Named, why: &str) {
+        let named = (holder.group, key.clone(), why.to_owned());
+        if self.logged.len() < KEPT_MAX && self.logged.insert(named) {
+            let (database, name, server) = (key.0, key.1.escape_ascii(), &holder.address);
+            tracing::warn!("the key \"{name}\" of database {database} on {server} {why}");
+        }
+    }
+
     fn is_copied(&self, key: &(u32, Named), run_id: &str) -> bool {
         self.copied.get(key).is_some_and(|(run, _)| run == run_id)
     }
@@ -236,8 +246,15 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         found: &Misplaced,
     ) -> Result<Misplaced, Trouble> {
         // They may be old copies that have returned.
-        if self.check_sweeps(holder.group).await? {
-            return Err(Trouble::Stale);
+        match self.check_sweeps(holder.group).await? {
+            OldCopies::None => {}
+            OldCopies::Returned => return Err(Trouble::Stale),
+            OldCopies::Unknown { number, last } => {
+                for key in found.slots.values().flat_map(|(_, keys)| keys) {
+                    self.misplaced.lock().log(holder, key, "may be an old copy");
+                }
+                return Err(Trouble::Unfit(doubt(&holder.address, number, last)));
+            }
         }
         let (mut link, mut conflicts) = (self.open(owner).await?, Misplaced::default());
         for page in found.pages() {
@@ -248,14 +265,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 if exists == Value::Integer(0) || records.is_copied(&held, &link.run_id) {
                     continue;
                 }
-                if records.logged.len() < KEPT_MAX && records.logged.insert(held) {
-                    let (key, holder, owner) =
-                        (key.escape_ascii(), &holder.address, &owner.address);
-                    tracing::warn!(
-                        "the key \"{key}\" of database {database} exists both on {holder} and on \
-                         its owner {owner}"
-                    );
-                }
+                records.log(holder, &held.1, &format!("exists on its owner {} too", owner.address));
                 conflicts.add(plan.placement.place(database, &key).into(), (database, key));
             }
         }

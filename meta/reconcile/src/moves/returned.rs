@@ -2,45 +2,100 @@
 //!
 //! Each new master of a group that was swept is asked for the number of its last sweep, see
 //! [`codis_state::sweeps`]. This module deletes nothing: [`super::sweep`] does, through the gate.
+//!
+//! Some old copies cannot be told from a script's only values. Scripts that write misplaced keys
+//! use such a master at once, and nobody remembers where former placement rules had their keys. The
+//! number then gets a question mark, and all foreign keys stay until an operator decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use codis_conventions::reserved::SWEPT_KEY;
+use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V4;
-use codis_state::{identity, sweeps};
+use codis_state::script_keys::may_have_misplaced;
+use codis_state::version::{V4, V6};
+use codis_state::{actions, identity, sweeps};
 use pb::command::Change;
 
 use super::backoff::Backoffs;
+use super::exclusion::Moment;
 use super::link::{CALL_MAX, Link};
-use super::plan::{self, Plan, Rules};
+use super::plan::{self, GroupMaster, Plan, Rules};
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{Member, Mover, SWEEP_BACKOFF, Servers};
 use crate::leader::member::Lost;
 use codis_client::{Connection, Net, request};
 
-/// Sets the number to ARGV[2] if it is at least ARGV[1], and returns it. A lower number stays,
-/// because it shows that an earlier sweep was undone. After the DEL, a server that is out of memory
-/// accepts SET.
+/// Sets the number to ARGV[2] if it is at least ARGV[1], and returns the mark. A lower number
+/// stays, because it shows that an earlier sweep was undone. Its sign stays too, unless ARGV[3] has
+/// another. After the DEL, a server that is out of memory accepts SET.
 const MARK: &str = "\
-local last = redis.pcall('GET', KEYS[1])
-last = type(last) == 'string' and #last < 16 and string.match(last, '^%d+$') or '0'
-if tonumber(last) < tonumber(ARGV[1]) then return tonumber(last) end
+local held = redis.pcall('GET', KEYS[1])
+held = type(held) == 'string' and #held < 16 and string.match(held, '^%d+[?!]?$') or '0'
+local last, sign = string.match(held, '(%d+)(.*)')
+if tonumber(last) < tonumber(ARGV[1]) then return held end
+held = ARGV[2] .. (ARGV[3] or sign)
 redis.call('DEL', KEYS[1])
-redis.call('SET', KEYS[1], ARGV[2])
-return tonumber(ARGV[2])";
+redis.call('SET', KEYS[1], held)
+return held";
 
 /// How often a master is checked again. It may lose its number by eviction or a flush, and then so
-/// do its replicas. After a failover, that would look like older data.
+/// do its replicas. After a failover, the age of their data would be unknown.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
+
+/// Whether a master has old copies that were swept before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OldCopies {
+    None,
+    /// They are leftovers again.
+    Returned,
+    /// Any of its foreign keys may be one. Its data may end with the sweep `number`, of `last`.
+    Unknown {
+        number: u64,
+        last: u64,
+    },
+}
+
+/// Why a server keeps its foreign keys, with the commands by which an operator decides.
+pub(super) fn doubt(server: &str, number: u64, last: u64) -> Reason {
+    let delete = format!("SET {SWEPT_KEY} {number}{}", Sign::SweepAgain.text());
+    reason!(KeysMayBeOldCopies { server, delete, keep: format!("SET {SWEPT_KEY} {last}") })
+}
+
+/// What follows the number under [`SWEPT_KEY`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sign {
+    None,
+    Doubt,
+    /// An operator has decided that all keys in the slots of later sweeps are old copies.
+    SweepAgain,
+}
+
+impl Sign {
+    fn text(self) -> &'static str {
+        match self {
+            Self::None => "",
+            Self::Doubt => "?",
+            Self::SweepAgain => "!",
+        }
+    }
+}
+
+/// The last check of a group's master.
+#[derive(Debug)]
+struct Checked {
+    run_id: String,
+    at: Duration,
+    found: OldCopies,
+}
 
 /// Which masters have been checked.
 #[derive(Debug)]
 pub(super) struct Checks {
-    /// The run id and the time of the last check, by group.
-    runs: BTreeMap<u32, (String, Duration)>,
+    /// By group.
+    runs: BTreeMap<u32, Checked>,
     retries: Backoffs<u32>,
 }
 
@@ -56,30 +111,70 @@ fn last_sweep(state: &pb::State, group: u32) -> u64 {
     sweeps.map(|sweep| sweep.number).max().unwrap_or(0)
 }
 
-/// Gives the server's data the sweep `number`, unless it lacks the sweep `least`. Returns the
-/// number that it has then.
-async fn mark<C: Connection>(link: &mut Link<C>, least: u64, number: u64) -> Result<u64, Trouble> {
-    let mark = request(&["EVAL", MARK, "1", SWEPT_KEY, &least.to_string(), &number.to_string()]);
+/// Gives the server's data the sweep `number`, and perhaps another sign, unless it lacks the sweep
+/// `least`. Returns what it has then; 0 for no number.
+async fn mark<C: Connection>(
+    link: &mut Link<C>,
+    least: u64,
+    (number, sign): (u64, Option<Sign>),
+) -> Result<(u64, Sign), Trouble> {
+    let mut mark =
+        request(&["EVAL", MARK, "1", SWEPT_KEY, &least.to_string(), &number.to_string()]);
+    mark.extend(sign.map(|sign| sign.text().into()));
     let answer = link.all_well_in(0, vec![mark], CALL_MAX).await?.pop();
-    let held = answer.and_then(|answer| u64::try_from(answer.integer()?).ok());
+    let held = answer.and_then(|answer| {
+        let text = str::from_utf8(answer.bytes()?).ok()?;
+        let with = |sign: Sign| Some((text.strip_suffix(sign.text())?.parse().ok()?, sign));
+        [Sign::None, Sign::Doubt, Sign::SweepAgain].into_iter().find_map(with)
+    });
     held.ok_or_else(|| link.refused("EVAL", "the reply is not one of Redis"))
+}
+
+/// The slots in which a master may have old copies again, if its data ends with the sweep `number`:
+/// those that can be swept again, and those whose keys could also be misplaced ones.
+fn slots_of_old_copies(
+    state: &pb::State,
+    (group, run_id): (u32, &str),
+    (number, sign): (u64, Sign),
+) -> [BTreeSet<u32>; 2] {
+    let all = state.groups.get(&group).into_iter().flat_map(|group| &group.sweeps);
+    let later = Vec::from_iter(all.filter(|sweep| sweep.number > number));
+    let is_decided = sign == Sign::SweepAgain;
+    // Then it has lost only its mark, by eviction or a flush. But a missing one may have been a
+    // doubt.
+    let has_swept_itself = !is_decided && later.iter().all(|sweep| sweep.run_id == run_id);
+    if has_swept_itself && number > 0 {
+        return Default::default();
+    }
+    let is_ambiguous = !is_decided && may_have_misplaced(state);
+    let undone = sweeps::undone(state, group, number).map(|(slot, _)| slot);
+    let undone = BTreeSet::from_iter(undone.filter(|_| !has_swept_itself && !is_ambiguous));
+    if !is_ambiguous && !later.iter().any(|sweep| sweep.of_rules) {
+        return [undone, BTreeSet::new()];
+    }
+    let is_unknown = |(number, slot): &(u32, &pb::Slot)| {
+        slot.group != group && !actions::has_copies_at(slot, group) && !undone.contains(number)
+    };
+    let unknown = (0..).zip(&state.slots).filter(is_unknown).map(|(slot, _)| slot).collect();
+    [undone, unknown]
 }
 
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// Writes the number of a sweep that has just ended to its server, and returns it. 0 if it gets
-    /// none, because older proxies would show the key, or because it has not swept slots.
+    /// none, because the cluster version is too low.
     pub(super) async fn number_sweep(
         &self,
         plan: &Plan,
         link: &mut Link<N::Connection>,
     ) -> Result<u64, Trouble> {
         let group = plan.source.group;
-        let last = move |state: &pb::State| (state.version >= V4).then(|| last_sweep(state, group));
-        let last = self.member.read_stale(last).await?;
-        let Some(last) = last.filter(|_| plan.past.is_none()) else { return Ok(0) };
+        let needed = if plan.past.is_some() { V6 } else { V4 };
+        let last =
+            move |state: &pb::State| (state.version >= needed).then(|| last_sweep(state, group));
+        let Some(last) = self.member.read_stale(last).await? else { return Ok(0) };
         // The index also exceeds the numbers of sweeps that the state has forgotten.
         let number = self.member.applied().max(last + 1);
-        mark(link, last, number).await.map(|_| number)
+        mark(link, last, (number, None)).await.map(|_| number)
     }
 
     /// The groups whose master is to be checked now, with its run id.
@@ -90,10 +185,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             swept.filter_map(run).collect::<Vec<_>>()
         };
         let mut runs = self.member.read_stale(runs).await?;
+        self.board.keep_doubts_of(|group| runs.iter().any(|(swept, _)| *swept == group));
         let (checks, now) = (self.checks.lock(), self.net.now());
         runs.retain(|(group, run)| {
-            let is_fresh =
-                |(known, at): &(String, Duration)| known == run && now < *at + RENEW_EVERY;
+            let is_fresh = |last: &Checked| {
+                last.run_id == *run && now < last.at + RENEW_EVERY && last.found == OldCopies::None
+            };
             !checks.runs.get(group).is_some_and(is_fresh) && !checks.retries.is_waiting(group, now)
         });
         Ok(runs)
@@ -101,13 +198,17 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 
     /// Checks the masters that are new, or due again.
     pub(super) async fn find_returned(&self) -> Result<(), Lost> {
-        for (group, run) in self.unchecked().await? {
+        for (group, run_id) in self.unchecked().await? {
             let checked = self.check_sweeps(group).await;
             let mut checks = self.checks.lock();
             match checked {
-                Ok(_) => {
-                    checks.retries.reset(&group);
-                    checks.runs.insert(group, (run, self.net.now()));
+                Ok(found) => {
+                    let at = self.net.now();
+                    match found {
+                        OldCopies::None => checks.retries.reset(&group),
+                        _ => checks.retries.failed(group, at),
+                    }
+                    checks.runs.insert(group, Checked { run_id, at, found });
                 }
                 Err(Trouble::Lost(lost)) => return Err(lost),
                 Err(trouble) => {
@@ -119,57 +220,93 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         Ok(())
     }
 
-    /// Returns whether old copies have returned.
-    pub(super) async fn check_sweeps(&self, group: u32) -> Result<bool, Trouble> {
+    /// Compares a master's number with the sweeps of its group, and reports a doubt.
+    pub(super) async fn check_sweeps(&self, group: u32) -> Result<OldCopies, Trouble> {
         let moment = self.exclusion.moment();
         let read = move |state: &pb::State| {
             let place = plan::place(state, state.groups.get(&group)?, &identity::twins(state))?;
             (!place.held).then(|| (place, last_sweep(state, group)))
         };
         let (place, last) = self.member.read_stale(read).await?.ok_or(Trouble::Stale)?;
-        let mut link = self.open(&place).await?;
-        // No number is high enough, so this only reads.
-        let number = mark(&mut link, u64::MAX, 0).await?;
-        if number >= last {
-            return Ok(false);
-        }
-        let run_id = link.run_id.clone();
-        // In either case it has lost only the number, by eviction or a flush.
-        let was_checked =
-            self.checks.lock().runs.get(&group).is_some_and(|(run, _)| *run == run_id);
-        let has_swept_itself = move |state: &pb::State| {
-            let mut sweeps = state.groups.get(&group).into_iter().flat_map(|it| &it.sweeps);
-            sweeps.all(|sweep| sweep.number <= number || sweep.run_id == run_id)
+        let found = self.compare_mark(&place, last, &moment).await?;
+        let reason = match found {
+            OldCopies::Unknown { number, last } => Some(doubt(&place.address, number, last)),
+            OldCopies::None | OldCopies::Returned => None,
         };
-        if was_checked
-            || self.member.read_stale(has_swept_itself).await?
-            || !self.has_old_copies(&mut link, group, number).await?
-        {
-            let _inside = self.exclusion.enter(&moment, [group, group]).ok_or(Trouble::Stale)?;
-            return mark(&mut link, 0, last).await.map(|_| false);
-        }
-        tracing::warn!("{} has older data, with copies of keys that have moved", place.address);
-        let change = Change::SweepsUndone(pb::SweepsUndone { group, number });
-        self.member.step(change, 0).await?.map(|_| true).map_err(|_| Trouble::Stale)
+        self.board.doubts(group, reason.map(|reason| problem!(OldCopiesKept { group, reason })));
+        Ok(found)
     }
 
-    /// Whether a server has any key that a sweep after `number` has removed. A server that was
-    /// restarted empty has none, and must not make anybody wait for the gate.
-    async fn has_old_copies(
+    /// Corrects a master's mark, or undoes the sweeps that it lacks. `last` is the group's last
+    /// one.
+    async fn compare_mark(
+        &self,
+        place: &GroupMaster,
+        last: u64,
+        moment: &Moment,
+    ) -> Result<OldCopies, Trouble> {
+        let (group, mut link) = (place.group, self.open(place).await?);
+        let enter = || self.exclusion.enter(moment, [group, group]).ok_or(Trouble::Stale);
+        // No number is high enough, so this only reads.
+        let (number, sign) = mark(&mut link, u64::MAX, (0, None)).await?;
+        let run_id = link.run_id.clone();
+        let known =
+            self.checks.lock().runs.get(&group).filter(|it| it.run_id == run_id).map(|it| it.found);
+        let (has_returned, doubted) = match (sign, known) {
+            (Sign::Doubt, _) => return Ok(OldCopies::Unknown { number, last: last.max(number) }),
+            (Sign::None, _) if number >= last => return Ok(OldCopies::None),
+            // The doubt is not about these sweeps.
+            (Sign::SweepAgain, _) if number >= last => (false, Some(number)),
+            // This process has lost only its mark, by eviction or a flush.
+            (Sign::None, Some(OldCopies::Unknown { number: earlier, .. })) if number == 0 => {
+                (false, Some(earlier))
+            }
+            (Sign::None, Some(_)) => (false, None),
+            (Sign::None, None) | (Sign::SweepAgain, _) => {
+                let read = move |state: &pb::State| {
+                    slots_of_old_copies(state, (group, &run_id), (number, sign))
+                };
+                let [undone, unknown] = self.member.read_stale(read).await?;
+                let is_in_doubt = self.has_keys_in(&mut link, &unknown).await?;
+                (self.has_keys_in(&mut link, &undone).await?, is_in_doubt.then_some(number))
+            }
+        };
+        if let Some(number) = doubted {
+            let _inside = enter()?;
+            mark(&mut link, 0, (number, Some(Sign::Doubt))).await?;
+        }
+        if has_returned {
+            tracing::warn!("{} has older data, with copies of keys that have moved", place.address);
+            let change = Change::SweepsUndone(pb::SweepsUndone { group, number });
+            self.member.step(change, 0).await?.map_err(|_| Trouble::Stale)?;
+        }
+        if doubted.is_none() && (!has_returned || sign == Sign::SweepAgain) {
+            let _inside = enter()?;
+            let number = if has_returned { number } else { last };
+            mark(&mut link, 0, (number, Some(Sign::None))).await?;
+        }
+        Ok(match doubted {
+            _ if has_returned => OldCopies::Returned,
+            Some(number) => OldCopies::Unknown { number, last: last.max(number) },
+            None => OldCopies::None,
+        })
+    }
+
+    /// Whether a server has any key in these slots. A server that was restarted empty has none, and
+    /// must not make anybody wait for the gate.
+    async fn has_keys_in(
         &self,
         link: &mut Link<N::Connection>,
-        group: u32,
-        number: u64,
+        slots: &BTreeSet<u32>,
     ) -> Result<bool, Trouble> {
-        let read = move |state: &pb::State| {
-            let slots = sweeps::undone(state, group, number).map(|(slot, _)| slot);
-            let rules = state.placement.as_ref().map_or(&[][..], |all| &all.rules);
-            (slots.collect::<BTreeSet<u32>>(), plan::placement(rules), Rules::of(state))
-        };
-        let (slots, placement, rules) = self.member.read_stale(read).await?;
         if slots.is_empty() {
             return Ok(false);
         }
+        let read = |state: &pb::State| {
+            let rules = state.placement.as_ref().map_or(&[][..], |all| &all.rules);
+            (plan::placement(rules), Rules::of(state))
+        };
+        let (placement, rules) = self.member.read_stale(read).await?;
         let mut walk = Walk::begin(link).await?;
         while let Some(Page { database, keys }) = walk.next(link).await? {
             if keys.iter().any(|key| slots.contains(&placement.place(database, key).into())) {

@@ -229,8 +229,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let left = state.placement.as_ref().map(|all| &all.leftovers_at);
             state.order_last == order_last && left.is_some_and(|left| left.contains(&group))
         };
-        if self.sweep_all(plan, evidence, (is_left, still), moments, begun).await?.is_some() {
-            let change = Change::PlacementSwept(pb::PlacementSwept { group });
+        if let Some(number) =
+            self.sweep_all(plan, evidence, (is_left, still), moments, begun).await?
+        {
+            let change = Change::PlacementSwept(pb::PlacementSwept { group, number });
             let _ = self.member.step(change, 0).await?;
         }
         Ok(())

@@ -276,7 +276,7 @@ impl Draw<'_> {
     fn placement(&mut self) -> Change {
         let all = self.data.placement.clone().unwrap_or_default();
         if let Some(group) = self.rng.choice(&all.leftovers_at).filter(|_| self.rng.u8(..) > 16) {
-            return Change::PlacementSwept(pb::PlacementSwept { group: *group });
+            return Change::PlacementSwept(pb::PlacementSwept { group: *group, number: 0 });
         }
         let rule = |number: u8| pb::PlacementRule {
             database: None,

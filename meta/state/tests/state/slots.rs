@@ -331,7 +331,7 @@ fn receipts_for_new_rules_stay_as_long_as_any_group_has_leftovers() {
     cluster.fence();
     cluster.ok(advance(pb::PlacementStep::Done, epoch));
     for (group, left) in [(2, vec![receipt(2)]), (1, Vec::new())] {
-        cluster.ok(Change::PlacementSwept(pb::PlacementSwept { group }));
+        cluster.ok(Change::PlacementSwept(pb::PlacementSwept { group, number: 0 }));
         assert_eq!(cluster.state.data().placement.clone().expect("it has rules").receipts, left);
     }
 }
@@ -360,7 +360,7 @@ fn a_group_that_is_lost_is_removed_though_a_change_of_rules_has_left_keys_there(
         cluster.ok(server_remove(2, &crate::cluster::address(2, server)));
     }
     cluster.refused(Code::PlacementBusy, assign(512, 1023, 1));
-    cluster.ok(Change::PlacementSwept(pb::PlacementSwept { group: 1 }));
+    cluster.ok(Change::PlacementSwept(pb::PlacementSwept { group: 1, number: 0 }));
     cluster.ok(assign(512, 1023, 1));
 }
 
