@@ -324,12 +324,12 @@ table! { ();
          请在相应服务器上删除每个键的错误值，之后迁移会继续。`config set script_keys=refuse` 可阻止脚本继续写入";
     KeysMayBeOldCopies { server, delete, keep }
         "{server} may have older data, so the keys of other groups on it may be old copies, or the only values \
-         that scripts have written. Run `{delete}` on it to delete all its keys in slots that have moved since. \
-         Or delete the old copies yourself, and run `{keep}` to keep the rest. The leader's log names the keys \
-         for which a move waits"
+         that scripts have written. On it, `{delete}` deletes all keys in slots that have moved since. When no \
+         old copy is left, run `{keep}` there to keep the rest. The leader's log names the keys for which a move \
+         waits"
         "{server} 的数据可能较旧，因此其上属于其他组的键可能是旧副本，也可能是脚本写入的唯一值。\
-         在该服务器上执行 `{delete}` 可删除此后已迁出的槽位中的所有键；也可以自行删除旧副本，\
-         再执行 `{keep}` 保留其余的键。领导者的日志会列出迁移正在等待的键";
+         在该服务器上执行 `{delete}` 可删除此后已迁出的槽位中的所有键。不再有旧副本之后，\
+         请在该服务器上执行 `{keep}` 保留其余的键。领导者的日志会列出迁移正在等待的键";
     OlderTarget { server, source, error }
         "{server} cannot read what {source} writes ({error}), because it is an older release: move keys to servers \
          of the same release or a newer one"

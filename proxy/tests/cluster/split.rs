@@ -227,6 +227,8 @@ fn returned_copies_among_misplaced_keys_are_deleted_when_an_operator_says_so() {
     assert_eq!(server.call(&["EXISTS", &key]).integer(), 1);
     assert_eq!(server.run(&delete), Value::ok());
     eventually("it is deleted", || server.call(&["EXISTS", &key]).integer() == 0);
+    let [_, keep] = await_doubt(&bed);
+    assert_eq!(server.run(&keep), Value::ok());
     eventually("nothing is reported", || problems(&bed, "OldCopiesKept").is_empty());
     assert_eq!(server.call(&["GET", &misplaced]), Value::bulk("live"));
 }

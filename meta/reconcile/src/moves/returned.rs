@@ -146,9 +146,10 @@ fn slots_of_old_copies(
     if has_swept_itself && number > 0 {
         return Default::default();
     }
-    let is_ambiguous = !is_decided && may_have_misplaced(state);
+    let is_ambiguous = may_have_misplaced(state);
+    let is_repeated = is_decided || !has_swept_itself && !is_ambiguous;
     let undone = sweeps::undone(state, group, number).map(|(slot, _)| slot);
-    let undone = BTreeSet::from_iter(undone.filter(|_| !has_swept_itself && !is_ambiguous));
+    let undone = BTreeSet::from_iter(undone.filter(|_| is_repeated));
     if !is_ambiguous && !later.iter().any(|sweep| sweep.of_rules) {
         return [undone, BTreeSet::new()];
     }
