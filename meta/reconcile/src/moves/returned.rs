@@ -238,8 +238,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         Ok(found)
     }
 
-    /// Corrects a master's mark, or undoes the sweeps that it lacks. `last` is the group's last
-    /// one.
+    /// Corrects a master's mark, or undoes the sweeps that it lacks. `last` is the newest sweep.
     async fn compare_mark(
         &self,
         place: &GroupMaster,

@@ -16,9 +16,9 @@ pub(crate) struct PendingLogin {
 enum Step {
     /// One ACL SETUSER with all rules. It fails if the server lacks a command that they name.
     AllRules,
-    /// A transaction with one per rule, which a full server before Redis 7.2 refuses.
+    /// A transaction with one per rule, which a full Redis 6.2 or 7.0 refuses.
     EachRule { missing: usize },
-    /// AUTH. It is sent alone, because Redis omits the reply to a failed one in a pipeline.
+    /// AUTH. It is sent alone, because Redis 8 omits the reply to a failed one in a pipeline.
     Auth,
 }
 

@@ -455,8 +455,7 @@ impl Transactions {
 }
 
 /// Whether the reply to EXEC of a part with logins leaves the last one in doubt. A reply that
-/// nobody has read is empty. Redis 7.2 and newer omit a failed login, so their reply ends in a
-/// timeout.
+/// nobody has read is empty. Redis 8 omits a failed login, so its reply ends in a timeout.
 fn may_stay_user(reply: &[u8]) -> bool {
     let is_refused = |element: &[u8]| element.starts_with(b"-WRONGPASS");
     reply == b"*0\r\n" || read::elements(reply).is_some_and(|mut all| all.any(is_refused))
