@@ -141,6 +141,7 @@ def keeps_the_data_of_a_single_server() -> None:
     release.upgrade(server={"persistence": "none", **config("key-load-delay 2000")})
     server = release.servers()[0].container
     assert server.run("test", "-d", "appendonlydir.old").returncode == 0
+    assert_filled(release)
     with release.connect() as link:
         assert call(link, "INCR", "steps") == b":6"
     # Its wait for a successor ends in vain, and its next start crashes.

@@ -51,7 +51,9 @@ fn create_and_remove(admin: &Admin, proxies: &[String], name: &str) -> Checked<u
         })
     };
     let mut open = connect();
-    let is_created = change(format!("user set {name} on >its-password +acl|whoami"));
+    // A grant does not wait for a lost proxy. The revocation after it does.
+    let is_created = change(format!("user set {name} on >its-password +acl|whoami +echo"))
+        && change(format!("user set {name} -echo"));
     if is_created {
         let refuses = |it: &mut Session| log_in(it).is_err_and(|why| why.contains("WRONGPASS"));
         none(&mut open, "refuses the new", &refuses)?;

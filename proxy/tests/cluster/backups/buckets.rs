@@ -84,11 +84,12 @@ fn a_bucket_that_takes_no_files_causes_no_snapshot_and_one_that_takes_no_snapsho
     let schedule = format!("backup schedule --to {URL} --continuous --every 1s");
     bed.admin.run(&format!("backup create --to {URL} --wait"));
     let snapshots = || bed.servers.iter().map(|[master, _]| forks(master)).max();
+    // A second schedule would allow another snapshot.
+    s3.faults.lock().has_no_room_for = Some("/");
+    bed.admin.run(&schedule);
     for (refused, words, most) in [("/", "507", 1), (".rdb", "No server makes another snapshot", 2)]
     {
-        bed.admin.run("backup schedule --off");
         s3.faults.lock().has_no_room_for = Some(refused);
-        bed.admin.run(&schedule);
         eventually("status says why", || bed.admin.run("status").contains(words));
         std::thread::sleep(Duration::from_secs(4));
         assert_eq!(snapshots(), Some(most));

@@ -145,7 +145,7 @@ impl Bank {
     fn open(bed: &Bed) -> Self {
         let (mut client, stop) = (client(bed), Arc::new(AtomicBool::new(false)));
         let (take, give) = (format!("DECR {}", key_of(1)), format!("INCR {}", key_of(999)));
-        let stops = Arc::clone(&stop);
+        let (stops, (transferred, first)) = (Arc::clone(&stop), std::sync::mpsc::channel());
         let thread = std::thread::spawn(move || {
             let mut times = Vec::new();
             while !stops.load(Relaxed) {
@@ -155,10 +155,13 @@ impl Bank {
                     return (times, Some(error));
                 }
                 times.push((sent, unix_ms()));
+                let _ = transferred.send(());
                 sleep(Duration::from_millis(2));
             }
             (times, None)
         });
+        // Every later moment has the accounts. After an error, `close` says why.
+        let _ = first.recv();
         Self { stop, thread }
     }
 
