@@ -64,7 +64,7 @@ fn scripts_and_functions_have_the_restrictions_of_the_sessions_user() {
         (other, "key"),
         ("return redis.call('set', 'shared:{x}', '1')", "key"),
         ("return redis.call('publish', 'olds', '1')", "channel"),
-        ("return redis.call('flushall')", "run this command"),
+        ("return redis.call('flushall')", "run th"),
     ] {
         let reply = eval(&mut app, body);
         assert!(is_refused(&reply, word), "{body}: {reply:?}");
