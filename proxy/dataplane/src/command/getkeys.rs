@@ -4,12 +4,12 @@
 //! the command, which is more lenient than the command itself. Routing uses [`super::keys`]
 //! instead.
 
-use super::keys::{migrate, positions, sort_store};
+use super::keys::{follows_specs, migrate, positions, sort_store};
 use super::{Begin, CommandId, Find, KeyFlags, ids, is_option};
 use crate::resp::Request;
 
 /// One key's argument and what the command does with it.
-pub type KeyUse = (u32, KeyFlags);
+pub(super) type KeyUse = (u32, KeyFlags);
 
 /// The keys of a request and their use; empty if Redis finds none.
 pub(super) fn key_uses(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
@@ -19,7 +19,7 @@ pub(super) fn key_uses(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
             Ok(Some(_)) if spec.flags.intersects(KeyFlags::INCOMPLETE) => {
                 return lenient(id, request);
             }
-            Ok(Some(found)) => uses.extend(found.into_iter().map(|at| (at, spec.flags))),
+            Ok(Some(found)) => uses.extend(found.map(|at| (at, spec.flags))),
             Ok(None) => {}
             Err(_) => return lenient(id, request),
         }
@@ -30,10 +30,30 @@ pub(super) fn key_uses(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
     uses
 }
 
-/// Every key of a request and its possible use, for callers that must know all keys. Keys that only
-/// routing finds count as read and written.
-#[must_use]
-pub fn key_accesses(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
+/// The first key of a request that `is_wanted` selects, given its possible use. It sees all keys.
+/// Those that only routing finds count as read and written.
+#[inline]
+pub fn find_key<'a>(
+    id: CommandId,
+    request: &Request<'a>,
+    is_wanted: impl Fn(&[u8], KeyFlags) -> bool,
+) -> Option<&'a [u8]> {
+    // Most commands need no list.
+    if let [spec] = id.command().specs
+        && !spec.flags.intersects(KeyFlags::NOT_KEY | KeyFlags::INCOMPLETE)
+        && follows_specs(id)
+        && let Ok(Some(found)) = positions(spec, request)
+    {
+        let flags = variable(id, request).unwrap_or(spec.flags);
+        return found.map(|at| request.arg(at as usize)).find(|key| is_wanted(key, flags));
+    }
+    let all = key_accesses(id, request).into_iter();
+    let mut all = all.map(|(at, flags)| (request.arg(at as usize), flags));
+    all.find(|(key, flags)| is_wanted(key, *flags)).map(|(key, _)| key)
+}
+
+#[inline(never)]
+fn key_accesses(id: CommandId, request: &Request<'_>) -> Vec<KeyUse> {
     // SPUBLISH and SSUBSCRIBE have channels that are routed like keys.
     if id.command().specs.iter().all(|spec| spec.flags.intersects(KeyFlags::NOT_KEY)) {
         return Vec::new();
@@ -164,4 +184,35 @@ fn atoi(text: &[u8]) -> i64 {
         number.saturating_mul(10).saturating_add(i64::from(digit - b'0'))
     });
     if negative { -number } else { number }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{COMMANDS, Route, resolve};
+    use crate::resp::encode;
+    use std::cell::RefCell;
+
+    #[test]
+    fn the_search_for_a_key_sees_all_keys_of_any_request() {
+        let words = ["0", "1", "2", "-1", "", "k", "STORE", "STREAMS", "KEYS", "GET", "BY", "PX"];
+        let mut random = fastrand::Rng::with_seed(1);
+        for command in COMMANDS.iter().flat_map(|command| [command; 60]) {
+            let more = (0..random.usize(..9)).map(|_| words[random.usize(..words.len())]);
+            let all = Vec::from_iter(command.name.split('|').chain(more).map(str::as_bytes));
+            let (bytes, args) = encode::request_with_args(&all);
+            let request = Request::new(&bytes, &args);
+            let Ok(id) = resolve(&request) else { continue };
+            let seen = RefCell::new(Vec::new());
+            find_key(id, &request, |key, flags| {
+                seen.borrow_mut().push((key.as_ptr(), flags));
+                false
+            });
+            let listed = key_accesses(id, &request);
+            let shown = |(at, flags): &KeyUse| (request.arg(*at as usize).as_ptr(), *flags);
+            assert_eq!(seen.take(), Vec::from_iter(listed.iter().map(shown)), "{}", command.name);
+            let has_other_keys = listed.iter().any(|(at, _)| *at != 1);
+            assert!(!(id.command().route == Route::Key && has_other_keys), "{}", command.name);
+        }
+    }
 }

@@ -7,6 +7,7 @@
 use super::split::msetex_pairs;
 use super::{Begin, CommandId, Find, KeySpec, ids, is_option};
 use crate::resp::Request;
+use crate::resp::request::strict_integer;
 use thiserror::Error;
 
 /// Why the keys of a request cannot be found. The texts are those of Redis.
@@ -97,6 +98,12 @@ pub fn keys(id: CommandId, request: &Request<'_>, out: &mut Vec<u32>) -> Result<
     Ok(())
 }
 
+/// Whether [`keys`] finds nothing but what the specifications find.
+pub(super) fn follows_specs(id: CommandId) -> bool {
+    use ids::{GEORADIUS, GEORADIUSBYMEMBER, MIGRATE, MSETEX, SORT, XREAD, XREADGROUP};
+    !matches!(id, XREAD | XREADGROUP | SORT | GEORADIUS | GEORADIUSBYMEMBER | MIGRATE | MSETEX)
+}
+
 /// Finds the keys by Redis's key specifications.
 fn by_specs(id: CommandId, request: &Request<'_>, out: &mut Vec<u32>) -> Result<(), KeysError> {
     for spec in id.command().specs {
@@ -111,20 +118,21 @@ fn by_specs(id: CommandId, request: &Request<'_>, out: &mut Vec<u32>) -> Result<
 }
 
 /// The arguments that one key spec finds: every `step`-th one from `first` to `last`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Positions {
     first: usize,
     last: usize,
     step: usize,
 }
 
-impl IntoIterator for Positions {
+impl Iterator for Positions {
     type Item = u32;
-    type IntoIter =
-        std::iter::Map<std::iter::StepBy<std::ops::RangeInclusive<usize>>, fn(usize) -> u32>;
 
-    fn into_iter(self) -> Self::IntoIter {
-        (self.first..=self.last).step_by(self.step).map(|at| at as u32)
+    #[inline]
+    fn next(&mut self) -> Option<u32> {
+        let at = self.first;
+        self.first += self.step;
+        (at <= self.last).then_some(at as u32)
     }
 }
 
@@ -200,7 +208,7 @@ fn numkeys(request: &Request<'_>, at: usize) -> Result<usize, NumkeysFault> {
     if at >= request.len() {
         return Err(NumkeysFault::NotInteger);
     }
-    match integer(request.arg(at)) {
+    match strict_integer(request.arg(at)) {
         None => Err(NumkeysFault::NotInteger),
         Some(..0) => Err(NumkeysFault::Negative),
         Some(0) => Err(NumkeysFault::Zero),
@@ -241,20 +249,6 @@ fn numkeys_error(
     })
 }
 
-/// Parses an integer like Redis: no sign except `-`, no leading zeros, no spaces.
-pub(super) fn integer(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let plain = match digits {
-        [b'0'] => text.len() == 1,
-        [b'1'..=b'9', ..] => digits.len() <= 19,
-        _ => false,
-    };
-    if !plain || !digits.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
-    std::str::from_utf8(text).ok()?.parse().ok()
-}
-
 /// The arguments of XREAD or XREADGROUP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Streams {
@@ -291,14 +285,14 @@ impl Streams {
                 }
                 return Ok(Self { first: i as u32, count: more as u32 / 2, block });
             } else if is(b"block") && more > 0 {
-                match integer(request.arg(i)) {
+                match strict_integer(request.arg(i)) {
                     None => return wrong(unknown, KeysError::TimeoutNotInteger),
                     Some(..0) => return wrong(unknown, KeysError::TimeoutNegative),
                     Some(_) => block = Some(i as u32),
                 }
                 i += 1;
             } else if is(b"count") && more > 0 {
-                if integer(request.arg(i)).is_none() {
+                if strict_integer(request.arg(i)).is_none() {
                     return wrong(unknown, KeysError::NotInteger);
                 }
                 i += 1;

@@ -32,7 +32,7 @@ mod split;
 mod table;
 
 pub use error::LookupError;
-pub use getkeys::{KeyUse, key_accesses};
+pub use getkeys::find_key;
 pub use glob::{
     element_len as glob_element_len, matches as glob_matches,
     matches_exactly as glob_matches_exactly,

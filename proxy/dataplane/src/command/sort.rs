@@ -1,8 +1,8 @@
 //! The options of SORT, and the keys that its patterns name.
 
-use super::keys::integer;
 use super::{CommandId, ids, is_option};
 use crate::resp::Request;
+use crate::resp::request::strict_integer;
 
 /// A pattern of BY or GET that names a key for each element: `weight_*` or `user:*->name`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl<'a> Sort<'a> {
             if is("asc") || is("desc") || is("alpha") {
                 sort.order.push(word);
             } else if is("limit") {
-                sort.limit = (integer(words.next()?)?, integer(words.next()?)?);
+                sort.limit = (strict_integer(words.next()?)?, strict_integer(words.next()?)?);
             } else if is("store") && id == ids::SORT {
                 sort.store = Some(words.next()?);
             } else if is("get") {

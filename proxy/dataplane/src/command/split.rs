@@ -1,7 +1,7 @@
 //! Requests that servers can each run for their own keys: MGET, MSET and their relatives.
 
-use super::keys::integer;
 use super::{CommandId, Route, ids, is_option};
+use crate::resp::request::strict_integer;
 use crate::resp::{Request, write};
 use std::iter::StepBy;
 use std::ops::Range;
@@ -124,7 +124,7 @@ impl Splittable {
 /// The positions of the keys and values of `MSETEX numkeys key value ...`. `None` if it has not as
 /// many as it says.
 pub(super) fn msetex_pairs(request: &Request<'_>) -> Option<Range<usize>> {
-    let count = usize::try_from(integer(request.arg(1))?).ok()?;
+    let count = usize::try_from(strict_integer(request.arg(1))?).ok()?;
     (1..=(request.len() - 2) / 2).contains(&count).then(|| 2..2 + 2 * count)
 }
 

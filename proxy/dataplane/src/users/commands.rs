@@ -100,10 +100,16 @@ impl CommandSet {
         self.has(id) || self.first_arguments.iter().any(|(of, _)| *of == id)
     }
 
+    #[inline]
     pub(super) fn has(&self, id: CommandId) -> bool {
-        if !id.is_learned() {
-            return self.bits[usize::from(id.0) / 64] & 1 << (id.0 % 64) != 0;
+        match id.is_learned() {
+            false => self.bits[usize::from(id.0) / 64] & 1 << (id.0 % 64) != 0,
+            true => self.has_learned(id),
         }
+    }
+
+    #[cold]
+    fn has_learned(&self, id: CommandId) -> bool {
         let concerns = |rule: &&String| match rule[1..].strip_prefix('@') {
             Some("all") => true,
             Some(category) => command::is_in_category(id, category),

@@ -150,6 +150,14 @@ impl User {
         self.permissions.commands.has(ids::SELECT)
     }
 
+    /// Whether [`User::check`] is sure to pass for a command that has only this key, because the
+    /// user may do anything with it.
+    #[inline]
+    #[must_use]
+    pub fn owns_key(&self, id: CommandId, key: &[u8]) -> bool {
+        self.permissions.owns_key(id, key)
+    }
+
     /// Checks whether the user may run this request.
     ///
     /// # Errors

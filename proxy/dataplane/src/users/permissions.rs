@@ -3,6 +3,7 @@
 use super::commands::{CommandSet, MANAGING};
 use crate::command::{self, CommandId, KeyFlags, Route, glob_matches_exactly, ids};
 use crate::resp::Request;
+use std::iter::zip;
 
 /// A pattern for keys, with the kind of access that it allows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -10,13 +11,29 @@ pub(super) struct KeyPattern {
     pub(super) read: bool,
     pub(super) write: bool,
     pub(super) glob: String,
+    /// Set if the pattern is this text and a `*`, as most are.
+    prefix: Option<Vec<u8>>,
 }
 
 impl KeyPattern {
     /// From a rule such as `%R~app:*`.
     pub(super) fn of(rule: &str) -> Option<Self> {
         let (read, write, glob) = codis_state::users::rules::key_pattern(rule)?;
-        Some(Self { read, write, glob: glob.into() })
+        Some(Self::new(read, write, glob))
+    }
+
+    fn new(read: bool, write: bool, glob: &str) -> Self {
+        let prefix = glob.strip_suffix('*').filter(|text| !text.contains(['*', '?', '[', '\\']));
+        Self { read, write, glob: glob.into(), prefix: prefix.map(Into::into) }
+    }
+
+    #[inline]
+    fn matches(&self, key: &[u8]) -> bool {
+        match &self.prefix {
+            // A call of `memcmp` takes longer than a few bytes do.
+            Some(prefix) => key.len() >= prefix.len() && zip(prefix, key).all(|(a, b)| a == b),
+            None => glob_matches_exactly(self.glob.as_bytes(), key),
+        }
     }
 }
 
@@ -103,7 +120,7 @@ impl Denied {
 
 impl Permissions {
     pub(super) fn all() -> Self {
-        let keys = vec![KeyPattern { read: true, write: true, glob: "*".into() }];
+        let keys = vec![KeyPattern::new(true, true, "*")];
         Self { commands: CommandSet::all(), keys, channels: vec!["*".into()] }
     }
 
@@ -111,6 +128,12 @@ impl Permissions {
         self.commands.is_all()
             && self.has_all_keys()
             && self.channels.iter().any(|channel| channel == "*")
+    }
+
+    /// See [`super::User::owns_key`].
+    #[inline]
+    pub(super) fn owns_key(&self, id: CommandId, key: &[u8]) -> bool {
+        self.commands.has(id) && self.may_access(key, KeyFlags::ACCESS | KeyFlags::UPDATE)
     }
 
     /// Returns the first permission that is missing for a request.
@@ -127,11 +150,8 @@ impl Permissions {
         if id.is_learned() && is_keyless && !self.has_all_keys() {
             return Err(Denied::Key(b"*".to_vec()));
         }
-        for (at, flags) in command::key_accesses(id, request) {
-            let key = request.arg(at as usize);
-            if !self.may_access(key, flags) {
-                return Err(Denied::Key(key.to_vec()));
-            }
+        if let Some(key) = command::find_key(id, request, |key, how| !self.may_access(key, how)) {
+            return Err(Denied::Key(key.to_vec()));
         }
         self.check_sort(id, request)?;
         self.check_channels(id, request)
@@ -158,15 +178,11 @@ impl Permissions {
         self.keys.iter().any(|key| key.read && key.glob == "*")
     }
 
+    #[inline(always)]
     fn may_access(&self, key: &[u8], flags: KeyFlags) -> bool {
         let reads = flags.intersects(KeyFlags::ACCESS);
         let writes = flags.intersects(KeyFlags::INSERT | KeyFlags::DELETE | KeyFlags::UPDATE);
-        let allows = |pattern: &KeyPattern| {
-            (!reads || pattern.read)
-                && (!writes || pattern.write)
-                && glob_matches_exactly(pattern.glob.as_bytes(), key)
-        };
-        self.keys.iter().any(allows)
+        self.keys.iter().any(|it| (!reads || it.read) && (!writes || it.write) && it.matches(key))
     }
 
     fn check_channels(&self, id: CommandId, request: &Request<'_>) -> Result<(), Denied> {
@@ -188,5 +204,25 @@ impl Permissions {
             true => pattern == "*" || pattern.as_bytes() == channel,
             false => glob_matches_exactly(pattern.as_bytes(), channel),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_with_a_prefix_matches_what_its_glob_does() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut word = |of: &str| {
+            let len = random.usize(..5);
+            String::from_iter((0..len).filter_map(|_| random.choice(Vec::from_iter(of.chars()))))
+        };
+        for _ in 0..20_000 {
+            let (glob, key) = (word("aab**?[]\\é"), word("aaab*?[\\é"));
+            let expected = glob_matches_exactly(glob.as_bytes(), key.as_bytes());
+            let pattern = KeyPattern::new(true, true, &glob);
+            assert_eq!(pattern.matches(key.as_bytes()), expected, "{glob} {key}");
+        }
     }
 }

@@ -16,9 +16,24 @@ use crate::topology::Access;
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 
 impl Engine {
-    /// Dispatches a request of such a session. The request is checked before it is routed, and
-    /// shown to MONITOR clients.
-    #[cold]
+    /// Dispatches a request of such a session. Returns `None` for a request with one key that only
+    /// had to be permitted or steered, and goes on as an ordinary one.
+    #[inline(never)]
+    pub(super) fn dispatch_unless_plain(&mut self, call: Call<'_>) -> Option<Flow> {
+        let Call { session, id, request } = call;
+        let target = &self.core.sessions[session];
+        let is_plain = (target.flags - Flags::STEERED - Flags::CHECKED_USER).are_ordinary()
+            && id.command().route == command::Route::Key
+            && (!target.flags.contains(Flags::CHECKED_USER)
+                || self.core.users.get(target.user).owns_key(id, request.arg(1)));
+        match is_plain {
+            true if target.flags.contains(Flags::STEERED) => self.steer(call),
+            true => None,
+            false => Some(self.dispatch_special(call)),
+        }
+    }
+
+    /// Checks a request before it is routed, and shows it to MONITOR clients.
     #[inline(never)]
     pub(super) fn dispatch_special(&mut self, call: Call<'_>) -> Flow {
         match self.core.sessions[call.session].flags.contains(Flags::STEERED) {
@@ -222,7 +237,6 @@ impl Engine {
     }
 
     /// Refuses a request that the session's user may not run.
-    #[cold]
     pub(super) fn forbid(&mut self, call: Call<'_>) -> Option<Flow> {
         let Call { session, id, request } = call;
         let user = self.core.user(session);

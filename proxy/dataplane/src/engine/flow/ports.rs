@@ -18,18 +18,6 @@ use crate::users::DEFAULT;
 const NO_AUTH: &str = "NOAUTH Authentication required.";
 
 impl Engine {
-    /// Dispatches a request of a special session. Returns `None` for a request with one key that
-    /// only had to be steered, and goes on as an ordinary one.
-    #[cold]
-    #[inline(never)]
-    pub(super) fn dispatch_unless_plain(&mut self, call: Call<'_>) -> Option<Flow> {
-        let others = self.core.sessions[call.session].flags - Flags::STEERED;
-        match others.are_ordinary() && call.id.command().route == Route::Key {
-            true => self.steer(call),
-            false => Some(self.dispatch_special(call)),
-        }
-    }
-
     /// Dispatches a request of a session that may be sent to another proxy.
     pub(super) fn dispatch_steered(&mut self, call: Call<'_>) -> Flow {
         let Call { session, id, request } = call;

@@ -179,9 +179,9 @@ impl Core {
     /// Whether servers have to check the scripts of a session.
     pub(crate) fn is_restricted(&self, session: SessionId) -> bool {
         self.sessions[session].flags.contains(Flags::CHECKED_USER)
-            && !self.user(session).is_all_powerful()
     }
 
+    #[inline]
     pub(crate) fn user(&self, session: SessionId) -> &User {
         self.users.get(self.sessions[session].user)
     }
