@@ -347,9 +347,7 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
     /// # Errors
     /// The kernel's error, except for a signal.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        for token in std::mem::take(&mut self.to_send) {
-            self.send_rest(token);
-        }
+        self.drain(|poll| &mut poll.to_send, Self::send_rest);
         // Return at once: the results may let the engine send more, and it needs no kernel events
         // for that. Do so only once in a row, or one busy sender would starve all other sockets.
         if !self.outcomes.is_empty() && !std::mem::replace(&mut self.passed, true) {
@@ -364,6 +362,21 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
         match epoll::wait(&self.epoll, spare, timeout.as_ref()) {
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Handles the present entries of a list, and leaves those that are added meanwhile. The list
+    /// keeps its memory, unless a burst has made it large.
+    fn drain<T>(
+        &mut self,
+        list: fn(&mut Self) -> &mut Vec<T>,
+        mut handle: impl FnMut(&mut Self, T),
+    ) {
+        let mut entries = std::mem::take(list(self));
+        entries.drain(..).for_each(|entry| handle(self, entry));
+        if entries.capacity() <= EVENTS_MAX {
+            entries.append(list(self));
+            *list(self) = entries;
         }
     }
 
@@ -397,9 +410,8 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
 
     /// Passes all events since the last call to `on_event`.
     pub fn reap(&mut self, mut on_event: impl FnMut(Event<'_, B>)) {
-        for (token, outcome) in std::mem::take(&mut self.outcomes) {
-            self.tell(token, outcome, &mut on_event);
-        }
+        let tell = |poll: &mut Self, (token, outcome)| poll.tell(token, outcome, &mut on_event);
+        self.drain(|poll| &mut poll.outcomes, tell);
         let events = std::mem::take(&mut self.events);
         for event in &events {
             let (data, flags) = (event.data.u64(), event.flags);
@@ -412,9 +424,7 @@ impl<B: Deref<Target = [u8]>> Poll<B> {
         }
         self.events = events;
         self.events.clear();
-        for token in std::mem::take(&mut self.to_receive) {
-            self.receive(token, &mut on_event);
-        }
+        self.drain(|poll| &mut poll.to_receive, |poll, token| poll.receive(token, &mut on_event));
         for token in std::mem::take(&mut self.closed) {
             let socket = self.sockets.remove(token as usize);
             // A process that is being started has copies of all descriptors for a moment. They

@@ -9,6 +9,9 @@ use super::request::strict_integer;
 /// The longest header of a bulk string or an array: type, sign, 19 digits and the line end.
 const HEADER_BYTES_MAX: usize = 24;
 
+/// From this many elements on, [`skip_equal`] is tried.
+const RUN_MIN: u64 = 16;
+
 /// The result of [`Scanner::scan`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scan {
@@ -102,6 +105,9 @@ impl Scanner {
     fn skip_short(&mut self, bytes: &[u8]) -> usize {
         let (mut rest, mut elements) = (bytes, self.elements);
         if self.header_len == 0 {
+            if elements >= RUN_MIN {
+                (rest, elements) = skip_equal(rest, elements);
+            }
             while elements > 0
                 && let Some(after) = short_element(rest).and_then(|end| rest.get(end..))
             {
@@ -222,6 +228,24 @@ impl Scanner {
     }
 }
 
+/// Skips up to `elements` strings that are as long as the first, such as a list of ids. Returns
+/// what is left of both. No address depends on an earlier load, so the processor runs ahead.
+fn skip_equal(mut rest: &[u8], mut elements: u64) -> (&[u8], u64) {
+    let word = |bytes: &[u8]| bytes.first_chunk().copied().map(u64::from_le_bytes);
+    if let ([b'$', number @ ..], Some(first)) = (rest, word(rest))
+        && let Some((len, line)) = short_number(number)
+    {
+        let (size, header) = (1 + line + len + 2, u64::MAX >> (8 * (7 - line)));
+        while elements > 0
+            && word(rest).is_some_and(|next| (next ^ first) & header == 0)
+            && let Some(after) = rest.get(size..)
+        {
+            (rest, elements) = (after, elements - 1);
+        }
+    }
+    (rest, elements)
+}
+
 /// Removes the bulk string at the start of `rest` and returns its bytes. Returns `None` if there is
 /// no complete one.
 pub(crate) fn take_bulk<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -332,6 +356,25 @@ mod tests {
             let more = [reply, b"+next\r\n"].concat();
             assert_eq!(end(&more), Ok(Scan::End(reply.len())), "{}", reply.escape_ascii());
             assert_eq!(end(&reply[..reply.len() - 1]), Ok(Scan::More), "{}", reply.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn an_array_that_begins_with_equally_long_strings_ends_after_its_last_element() {
+        for (len, equal) in
+            [0, 1, 9, 10, 100, 1000, 10_000].into_iter().zip([40, 0, 1, 20, 39, 40, 9])
+        {
+            let string = |len: usize| format!("${len}\r\n{}\r\n", "$".repeat(len));
+            let elements = string(len).repeat(equal) + &string(len + 1).repeat(40 - equal);
+            let reply = format!("*40\r\n{elements}");
+            // The next replies look like more elements.
+            let stream = (reply.clone() + &string(len).repeat(3)).into_bytes();
+            for cut in (1..reply.len()).step_by(1 + len / 4) {
+                let mut scanner = Scanner::default();
+                assert_eq!(scanner.scan(&stream[..cut]), Ok(Scan::More));
+                assert_eq!(scanner.scan(&stream[cut..]), Ok(Scan::End(reply.len() - cut)));
+            }
+            assert_eq!(end(&stream), Ok(Scan::End(reply.len())));
         }
     }
 

@@ -269,45 +269,34 @@ impl Core {
         Flow::Next
     }
 
-    /// Routes one key that has no shortcut. `slot` is the one computed from its name. Returns the
-    /// slot that the key is in and where the request goes.
+    /// Routes one key that has no shortcut.
     #[cold]
-    fn route_part(
-        &mut self,
-        session: SessionId,
-        command: CommandId,
-        mut slot: u16,
-        key: &[u8],
-    ) -> (u16, Destination) {
+    fn route_part(&mut self, session: SessionId, command: CommandId, slot: u16) -> Destination {
         let lane = self.sessions[session].lane();
-        if self.routes.has_rules() {
-            slot = self.routes.slot(lane.database, key);
-            if let Some(backend) = self.routes.placed_shortcut(slot, self.sessions[session].row) {
-                return (slot, Destination::To(backend));
-            }
-        }
         let read_only = crate::command::is_read_only(command);
         let replicas_too = self.may_read_replicas(session, read_only);
-        (slot, self.route(slot, lane, replicas_too))
+        self.route(slot, lane, replicas_too)
     }
 
     /// Finds the backend of each key. Nothing is sent unless every key has one.
     fn plan(&mut self, call: Call<'_>, keys: Splittable, plan: &mut Plan) -> Result<(), Flow> {
         let Call { session, id: command, request } = call;
-        let row = self.sessions[session].row;
+        let (row, database) = (self.sessions[session].row, self.sessions[session].database);
         plan.backends.clear();
         plan.order.clear();
         for key in keys.keys() {
-            let mut slot = slots::slot(request.arg(key));
-            let found = match self.routes.shortcut(slot, row) {
+            let key = request.arg(key);
+            let mut slot = slots::slot(key);
+            let known = match self.routes.shortcut(slot, row) {
+                None => self.routes.shortcut_by_rules(database, command, (slot, key), row),
+                known => known,
+            };
+            let found = match known {
                 Some(backend) => Destination::To(backend),
-                None if is_reserved(request.arg(key)) => {
-                    return Err(self.refuse_reserved(session, command));
-                }
+                None if is_reserved(key) => return Err(self.refuse_reserved(session, command)),
                 None => {
-                    let (placed, found) = self.route_part(session, command, slot, request.arg(key));
-                    slot = placed;
-                    found
+                    slot = self.routes.slot(database, key);
+                    self.route_part(session, command, slot)
                 }
             };
             let backend = match found {

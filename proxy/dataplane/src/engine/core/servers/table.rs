@@ -92,7 +92,7 @@ impl Routes {
 
     /// [`Routes::shortcut`] for the slot that the placement rules give to a key.
     #[inline(always)]
-    pub(crate) fn placed_shortcut(&self, slot: u16, row: Row) -> Option<BackendId> {
+    fn placed_shortcut(&self, slot: u16, row: Row) -> Option<BackendId> {
         *self.placed_shortcuts.get(usize::from(row.0) + usize::from(slot))?
     }
 
@@ -160,9 +160,10 @@ impl Routes {
             true => &mut self.placed_shortcuts,
             false => &mut self.shortcuts,
         };
-        if !self.reserved.contains(&slot)
+        if let Some(shortcut) = shortcuts.get_mut(usize::from(row.0) + usize::from(slot))
+            && *shortcut != Some(backend)
+            && !self.reserved.contains(&slot)
             && !self.checked.contains(slot)
-            && let Some(shortcut) = shortcuts.get_mut(usize::from(row.0) + usize::from(slot))
         {
             *shortcut = Some(backend);
         }
