@@ -156,6 +156,37 @@ fn requests_that_waited_for_a_connection_are_judged_by_the_topology_that_routed_
 }
 
 #[test]
+fn a_script_that_waited_for_a_connection_does_not_pass_a_fence_with_older_checks() {
+    let checked = |epoch, has_copies: bool| {
+        let mut topology = Topology::clone(&one_group(epoch, "a:1", &[]));
+        topology.rules.script_keys = crate::topology::ScriptKeys::Report;
+        topology.copies.extend(has_copies.then(|| (1, b"[]".to_vec())));
+        Arc::new(topology)
+    };
+    for has_copies in [false, true] {
+        let mut rig = Rig::new(following());
+        rig.engine.on_topology(&checked(2, false));
+        rig.serve();
+        rig.ask("*2 $6 SELECT $1 3 ");
+        rig.ask("*4 $4 EVAL $9 return(1) $1 1 $1 k ");
+        rig.engine.finish_turn();
+        let connects = |effect| match effect {
+            Effect::Connect { backend, .. } => Some(backend),
+            _ => None,
+        };
+        let effects = rig.engine.take_effects(Vec::new());
+        let backend = effects.into_iter().find_map(connects).expect("it connects");
+        rig.engine.on_topology(&checked(3, has_copies));
+        rig.engine.on_backend_open(backend);
+        let greeting = format!("+OK\r\n+OK\r\n+OK\r\n*0\r\n{}+OK\r\n", fence(3, "", 0));
+        rig.engine.on_backend_bytes(backend, greeting.as_bytes());
+        assert_eq!(rig.is_ready(backend), !has_copies);
+        rig.serve();
+        assert_eq!(rig.replies().contains("-ERR"), has_copies);
+    }
+}
+
+#[test]
 fn a_proxy_that_follows_no_group_says_so_when_it_meets_a_fence() {
     let mut rig = Rig::new(settings());
     rig.fence = fence(17, "", 0);

@@ -63,8 +63,9 @@ struct Answers {
     before: u64,
     /// The marks that have not been reached.
     marks: Vec<Mark>,
-    /// When the wait ends, in microseconds on the engine's clock.
-    due_us: u64,
+    /// When the wait ends, in microseconds on the engine's clock. `None` if the requests must not
+    /// run under the next epoch, as those of a drain.
+    due_us: Option<u64>,
 }
 
 /// The slots that wait for their old servers. Each slot has at most one drain.
@@ -98,12 +99,12 @@ impl Settling {
 
     /// When [`Settling::end_late_answers`] is due.
     pub(crate) fn due_us(&self) -> u64 {
-        self.answers.iter().map(|answers| answers.due_us).min().unwrap_or(u64::MAX)
+        self.answers.iter().filter_map(|answers| answers.due_us).min().unwrap_or(u64::MAX)
     }
 
     /// Stops waiting for answers that are overdue.
     pub(crate) fn end_late_answers(&mut self, now_us: u64) {
-        self.answers.retain(|answers| answers.due_us > now_us);
+        self.answers.retain(|answers| answers.due_us.is_none_or(|due_us| due_us > now_us));
     }
 
     /// The oldest epoch that still has requests in flight; `None` if everything has settled.
@@ -247,7 +248,12 @@ impl Core {
 
     /// Delays the settling of the present epoch until everything in flight on these connections has
     /// been answered, lost or is overdue.
-    pub(crate) fn await_answers(&mut self, connections: Vec<BackendId>, before: u64, due_us: u64) {
+    pub(crate) fn await_answers(
+        &mut self,
+        connections: Vec<BackendId>,
+        before: u64,
+        due_us: Option<u64>,
+    ) {
         let marks = self.marks(connections.into_iter(), |_| true);
         if !marks.is_empty() {
             self.settling.answers.push(Answers { before, marks, due_us });
@@ -312,14 +318,15 @@ impl Core {
     }
 
     /// The oldest epoch by which a request in flight on this connection may have been routed. Only
-    /// requests that newer epochs would route elsewhere count.
+    /// requests that newer epochs would route elsewhere, or check in another way, count.
     pub(crate) fn routed_by(&self, backend: BackendId) -> u64 {
-        let holds = |drain: &&Drain| {
-            let mut marks = drain.marks.iter().filter(|mark| mark.backend == backend);
-            marks.any(|mark| !mark.is_met(&self.backends))
-        };
-        let drains = self.settling.drains.iter().map(|(_, drain)| drain);
-        drains.filter(holds).map(|drain| drain.before).min().unwrap_or(self.routes.topology.epoch)
+        let Settling { drains, answers, .. } = &self.settling;
+        let drains = drains.iter().map(|(_, drain)| (drain.before, &drain.marks));
+        let checks = answers.iter().filter(|it| it.due_us.is_none());
+        let is_open = |mark: &Mark| mark.backend == backend && !mark.is_met(&self.backends);
+        let all = drains.chain(checks.map(|answers| (answers.before, &answers.marks)));
+        let epochs = all.filter(|(_, marks)| marks.iter().any(is_open)).map(|(before, _)| before);
+        epochs.min().unwrap_or(self.routes.topology.epoch)
     }
 
     /// The slots for which requests may be in flight on a master's connection.

@@ -69,7 +69,7 @@ impl PubSub {
         let is_feed = |target: &Backend| target.role == Role::Subscriber && !target.retired;
         let feeds = core.backends.iter().filter(|(_, target)| is_feed(target));
         let feeds: Vec<BackendId> = feeds.map(|(feed, _)| feed).collect();
-        core.await_answers(feeds, before, core.now_us + CONFIRM_US_MAX);
+        core.await_answers(feeds, before, Some(core.now_us + CONFIRM_US_MAX));
     }
 
     /// Unsubscribes a topic on masters that no longer have it.

@@ -37,7 +37,7 @@ impl Core {
                     || target.in_flight.iter().any(|entry| runs_script(entry.command)))
         };
         let awaited = self.backends.iter().filter(|(_, target)| is_awaited(target));
-        self.await_answers(awaited.map(|(backend, _)| backend).collect(), now.epoch, u64::MAX);
+        self.await_answers(awaited.map(|(backend, _)| backend).collect(), now.epoch, None);
     }
 
     /// Whether a request that was in flight is such a call.
