@@ -562,6 +562,12 @@ table! { (Severity, Effect, Remedy);
     AwaitsOldCopies { group } Note None None
         "group {group} keeps its old copies until the moved keys are safe"
         "组 {group} 保留旧副本，直到迁出的键确认安全";
+    DrainedServerHasKeys { server, keys } Note DataLoss None
+        "{server} has no slots left, but {keys} keys that no move has taken along. Scripts may have written them, so \
+         they may be the only copy. Write those that you need through a proxy, and delete all on that server. Then \
+         it is released"
+        "{server} 已没有槽位，但仍有 {keys} 个未被迁移带走的键。它们可能由脚本写入，\
+         因此可能没有其他副本。请通过代理写入需要的键，并在该服务器上删除全部这些键，之后它会被释放";
     NewServerLacksDatabases { server, count, needed } Note None None
         "{server} has {count} databases, but needs {needed} like the other servers: raise its `databases`"
         "{server} 有 {count} 个数据库，但需要与其他服务器一样的 {needed} 个：请调高其 `databases`";
@@ -1092,6 +1098,11 @@ table! { (Severity, Effect, Remedy);
          may be lost. Pause such clients"
         "{server} 的版本低于 Redis 5：迁移期间，脚本对既不在 KEYS 也不在 ARGV 中的键的写入\
          可能丢失。请暂停此类客户端";
+    MoveMissesUncheckedWrites { cause } Note DataLoss None
+        "scripts run without checks of their keys ({cause}): during the move, a write to a key that its script does \
+         not declare may be lost. Pause such clients until the move has ended"
+        "有脚本在运行时未检查其键（{cause}）：迁移期间，脚本对未声明的键的写入\
+         可能丢失。请暂停此类客户端，直到迁移结束";
     MoveMissesCompactions { server } Note DataLoss None
         "{server} has RedisTimeSeries: during the move, samples that a compaction rule adds may be lost. If you use \
          such rules, pause their clients"

@@ -155,6 +155,11 @@ rows! {
         "a product with one group"
         "functions are not watched, and `placement suggest` shows only failed requests"
         "functions get checks, and `placement suggest` shows what a second group would break";
+    /// Whether a drained master with keys stays, even if no script is known to have written them.
+    keeps_drained_keys: bool = false, since V6 true,
+        "a drained master that still has keys"
+        "`scale` and `apply` release it, unless scripts are known to use keys of other servers"
+        "`scale` and `apply` wait until it is empty";
     /// Whether a certificate near its end can be a warning.
     warns_of_certificates: bool = false, since V6 true,
         "a certificate that expires soon"

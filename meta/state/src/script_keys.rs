@@ -129,3 +129,10 @@ pub fn may_have_misplaced(data: &pb::State) -> bool {
     data.version >= V6 && is_unseen
         || data.requests_seen.as_ref().is_some_and(|seen| seen.may_have_misplaced)
 }
+
+/// Whether a foreign key may be a script's only value: scripts have written such keys, or may
+/// write the first one at any moment.
+#[must_use]
+pub fn tolerates_misplaced(data: &pb::State) -> bool {
+    guards_copies(data) || may_have_misplaced(data)
+}

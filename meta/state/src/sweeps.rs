@@ -19,7 +19,7 @@ const COUNT_MAX: usize = 64;
 
 /// Records the slots of a sweep, while they still have their receipts.
 pub(super) fn record(data: &mut pb::State, group: u32, number: u64, swept: &[u32]) {
-    let is_exact = script_keys::guards_copies(data) || script_keys::may_have_misplaced(data);
+    let is_exact = script_keys::tolerates_misplaced(data);
     let (hour, all) = (data.hours, &data.slots);
     let Some(group) = data.groups.get_mut(&group) else { return };
     let run_id = group.servers.first().map(|master| master.run_id.clone()).unwrap_or_default();

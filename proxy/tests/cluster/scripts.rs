@@ -145,6 +145,9 @@ fn status_and_metrics_show_hidden_refusals_until_their_advice_is_followed() {
     bed.proxies[0].restart();
     let mut client = bed.proxies[0].client();
     let large = format!("return 1 --{}", "x".repeat(1 << 20));
+    let plans = ["group drain --gid 2", "scale --groups 1 --dry-run"];
+    let warnings = || plans.map(|plan| bed.admin.run(plan).contains("run without checks"));
+    assert_eq!(warnings(), [false; 2]);
     for script in ["return loadstring('return 1')()", &large] {
         assert_eq!(client.call(&["EVAL", script, "0"]).integer(), 1);
     }
@@ -152,6 +155,7 @@ fn status_and_metrics_show_hidden_refusals_until_their_advice_is_followed() {
         let unchecked = problems(&bed, "ScriptUnchecked");
         unchecked.contains("loadstring") && unchecked.contains("too large")
     });
+    assert_eq!(warnings(), [true; 2]);
     assert!(bed.admin.run("placement suggest --confirm").contains(cure));
     assert_eq!(problems(&bed, "RequestsRefused"), "");
 }

@@ -95,6 +95,21 @@ fn no_acknowledged_write_is_lost_by(command: &str) {
 }
 
 #[test]
+fn a_drained_master_is_released_only_without_keys() {
+    let bed = Bed::start(1);
+    let (key, mut server) = (key_on(1, "unreported"), bed.servers[1][0].client());
+    assert_eq!(server.call(&["SET", &key, "only"]), Value::ok());
+    std::thread::scope(|scope| {
+        let scale = scope.spawn(|| bed.admin.run("scale --groups 1 --confirm --give-up-after 0"));
+        eventually("it is named", || bed.admin.run("status").contains("but 1 keys that no move"));
+        assert!(bed.state().groups.contains_key(&2));
+        assert_eq!(server.call(&["DEL", &key]).integer(), 1);
+        assert!(scale.join().expect("it ends").contains(&key), "the plan has named it");
+    });
+    assert!(!bed.state().groups.contains_key(&2));
+}
+
+#[test]
 fn a_reported_script_cannot_write_among_the_old_copies_of_a_slot() {
     let key = key_on(1, "shop");
     let slot = codis_conventions::slots::slot(key.as_bytes());
@@ -184,9 +199,9 @@ fn await_rule_in_doubt(bed: &Bed) {
 }
 
 /// Moves a key from group 1 to group 2, and restarts group 1 with the data from before.
-fn with_returned_copy(key: &str, command: &str) -> Bed {
+fn with_returned_copy(key: &str, command: &str, script_keys: &str) -> Bed {
     let mut bed = Bed::start(1);
-    bed.admin.run("config set script_keys=off");
+    bed.admin.run(&format!("config set script_keys={script_keys}"));
     let mut client = bed.proxies[0].client();
     assert_eq!(client.call(&["SET", key, "old"]), Value::ok());
     let older = bed.servers[0][0].snapshot();
@@ -205,7 +220,8 @@ fn move_of(key: &str) -> String {
 #[test]
 fn a_write_among_returned_copies_stays_until_an_operator_keeps_it() {
     let key = key_on(1, "shop");
-    let bed = with_returned_copy(&key, &move_of(&key));
+    // No script has used a foreign key yet.
+    let bed = with_returned_copy(&key, &move_of(&key), "report");
     let (mut server, mut client) = (bed.servers[0][0].client(), bed.proxies[0].client());
     assert_eq!(server.call(&["SET", &key, "live"]), Value::ok());
     let [_, keep] = await_doubt(&bed);
@@ -220,7 +236,7 @@ fn a_write_among_returned_copies_stays_until_an_operator_keeps_it() {
 #[test]
 fn returned_copies_among_misplaced_keys_are_deleted_when_an_operator_says_so() {
     let key = key_on(1, "shop");
-    let bed = with_returned_copy(&key, &move_of(&key));
+    let bed = with_returned_copy(&key, &move_of(&key), "off");
     let (mut server, misplaced) = (bed.servers[0][0].client(), key_on(2, "other"));
     assert_eq!(server.call(&["SET", &misplaced, "live"]), Value::ok());
     let [delete, _] = await_doubt(&bed);
@@ -237,7 +253,7 @@ fn returned_copies_among_misplaced_keys_are_deleted_when_an_operator_says_so() {
 fn old_copies_of_a_rule_that_return_are_not_taken_for_misplaced_keys() {
     let key = key_on(1, "shop");
     let rule = format!("placement add --keys shop:* --tag {}", key_on(2, "tag"));
-    let bed = with_returned_copy(&key, &rule);
+    let bed = with_returned_copy(&key, &rule, "off");
     bed.admin.run("placement remove --keys shop:* --detach");
     await_rule_in_doubt(&bed);
     assert_eq!(bed.servers[0][0].client().call(&["DEL", &key]).integer(), 1);

@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 const QUIET: Duration = Duration::from_secs(1);
 
 /// The waits that may never end without an operator.
-const OBSTACLES: [Code; 12] = [
+const OBSTACLES: [Code; 13] = [
     Code::StepRefused,
     Code::SpareSilent,
     Code::ServerHasKeys,
+    Code::DrainedServerHasKeys,
     Code::ServerHasOnlyCopy,
     Code::ServerFollowsAnother,
     Code::ReplicaUnsynced,

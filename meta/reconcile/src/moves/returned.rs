@@ -13,7 +13,7 @@ use std::time::Duration;
 use codis_conventions::reserved::SWEPT_KEY;
 use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
-use codis_state::script_keys::may_have_misplaced;
+use codis_state::script_keys::tolerates_misplaced;
 use codis_state::version::{V4, V6};
 use codis_state::{actions, identity, sweeps};
 use pb::command::Change;
@@ -146,7 +146,7 @@ fn slots_of_old_copies(
     if has_swept_itself && number > 0 {
         return Default::default();
     }
-    let is_ambiguous = may_have_misplaced(state);
+    let is_ambiguous = tolerates_misplaced(state);
     let is_repeated = is_decided || !has_swept_itself && !is_ambiguous;
     let undone = sweeps::undone(state, group, number).map(|(slot, _)| slot);
     let undone = BTreeSet::from_iter(undone.filter(|_| is_repeated));

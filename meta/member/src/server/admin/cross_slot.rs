@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use codis_conventions::text::time;
 use codis_problems::{Notes as _, Problem, english, phrase, problem};
 use codis_proto::admin::v1 as api;
-use codis_proto::link::v1::CrossSlot;
+use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::compatibility::Compatibility;
@@ -142,7 +142,7 @@ fn relocations(
 }
 
 /// The group of each slot after all queued moves.
-fn groups_after_moves(data: &pb::State) -> Vec<u32> {
+pub(super) fn groups_after_moves(data: &pb::State) -> Vec<u32> {
     let home = |slot: &pb::Slot| slot.action.as_ref().map_or(slot.group, |one| one.target);
     data.slots.iter().map(home).collect()
 }
@@ -168,22 +168,51 @@ pub(super) async fn check_moves(
         let (data, after) = (state.data(), state.after(&change)?);
         let facts = |address: &str| poll.get(address).map(|polled| &polled.last);
         let lessened = survival::lessened((data, &after), &facts, &Machines::polled(&poll));
-        let groups = (groups_after_moves(data), groups_after_moves(&after));
         let modules = indexes::module_notes(&indexes::moved(data, &after), &poll);
         let risks: Vec<_> = lessened.into_iter().chain(modules).collect();
-        Ok::<_, Refusal>((data.clone(), groups, Moves::between(data, &after), risks))
+        Ok::<_, Refusal>((
+            data.clone(),
+            groups_after_moves(&after),
+            Moves::between(data, &after),
+            risks,
+        ))
     });
-    let (data, (before, after), moves, risks) = read.await?.map_err(refused::by_rule)?;
-    let (owners, (refused, basis)) = (KeyOwners::of(&data), broken(serving, &data, &after)?);
-    let givers = givers(&owners, &before, &after);
+    let (data, after, moves, risks) = read.await?.map_err(refused::by_rule)?;
+    let (refused, basis) = broken(serving, &data, &after)?;
     let (notes, forecast) =
-        join(misplaced::notes(serving, &owners.rules, &givers), moves.forecast(serving)).await;
-    let mut checked = api::MovesChecked { refused, ..Default::default() }.with_notes(notes?);
+        join(left_behind(serving, &data, &after), moves.forecast(serving)).await;
+    let checked = api::MovesChecked { refused, ..Default::default() }.with_notes(notes?);
+    Ok(forecast.added_to(checked.with_notes(risks).with_notes(basis)))
+}
+
+/// What may not move along if each slot gets its group in `after`.
+pub(super) async fn left_behind(
+    serving: &Serving,
+    data: &pb::State,
+    after: &[u32],
+) -> Result<Vec<Problem>, Status> {
+    let owners = KeyOwners::of(data);
+    let givers = givers(&owners, &groups_after_moves(data), after);
+    let mut notes = misplaced::notes(serving, &owners.rules, &givers).await?;
     let polled = serving.servers.polled();
     for (master, polled) in givers.values().filter_map(|master| polled.get_key_value(master)) {
-        checked = checked.with_notes(codis_reconcile::risks::of_move(master, &polled.last));
+        notes.extend(codis_reconcile::risks::of_move(master, &polled.last));
     }
-    Ok(forecast.added_to(checked.with_notes(risks).with_notes(basis)))
+    notes.extend(unchecked_code(serving, data).filter(|_| !givers.is_empty()));
+    Ok(notes)
+}
+
+/// Names code that nothing keeps away from the copies of a move.
+pub(super) fn unchecked_code(serving: &Serving, data: &pb::State) -> Option<Problem> {
+    let is_unchecked =
+        |kind: &CrossSlot| !matches!(kind.doubt(), ScriptDoubt::None | ScriptDoubt::ListsUntagged);
+    let cause = if settings::text(data, Setting::ScriptKeys) == "off" {
+        "script_keys = off".to_owned()
+    } else {
+        let kind = seen(serving, data).into_iter().find(is_unchecked)?;
+        format!("{} {}", kind.command.to_uppercase(), kind.script)
+    };
+    Some(problem!(MoveMissesUncheckedWrites { cause }))
 }
 
 /// The requests that work in the state `before`, but not once the moves of `after` have ended,

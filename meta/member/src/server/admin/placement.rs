@@ -12,7 +12,7 @@ use tonic::{Request, Status};
 
 use super::plain::OneChange as _;
 use super::room::Moves;
-use super::{change, groups, moves};
+use super::{change, cross_slot, groups, moves};
 use crate::server::refused;
 use crate::server::serving::Serving;
 
@@ -58,12 +58,14 @@ pub(super) async fn check(
     let added = edit.add.clone();
     let change = in_order(serving, &mut edit).await?;
     let read = serving.node.read(move |state| {
-        state
-            .after(&change)
-            .map(|after| (Moves::of_change(state.data(), &after), last_rules(&after)))
+        let data = state.data();
+        let after = state.after(&change);
+        after.map(|after| (Moves::of_change(data, &after), last_rules(&after), data.clone()))
     });
-    let (moves, rules) = read.await?.map_err(refused::by_rule)?;
-    let notes = added.iter().filter_map(|rule| shadow_note(&rules, rule));
+    let (moves, rules, data) = read.await?.map_err(refused::by_rule)?;
+    let unchecked =
+        cross_slot::unchecked_code(serving, &data).filter(|_| !moves.sources().is_empty());
+    let notes = added.iter().filter_map(|rule| shadow_note(&rules, rule)).chain(unchecked);
     Ok(moves.forecast(serving).await.added_to(api::MovesChecked::default().with_notes(notes)))
 }
 

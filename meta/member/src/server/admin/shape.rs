@@ -179,7 +179,15 @@ async fn plan_once(
         let tried = serving.node.read_stale(move |state| state.after(&change).map(drop)).await?;
         tried.map_err(refused::by_rule)?;
         let (refused, notes) = cross_slot::broken_by(serving, &data, &after)?;
-        plan = api::ShapePlan { refused, ..plan }.with_notes(notes);
+        let groups = cross_slot::groups_after_moves(&after);
+        let mut risks = cross_slot::left_behind(serving, &data, &groups).await?;
+        let by_rules =
+            goal.placement.as_ref().and_then(|_| Moves::by_rules((&data, &after), rules));
+        if by_rules.is_some_and(|moves| !moves.sources().is_empty()) {
+            let unchecked = cross_slot::unchecked_code(serving, &data);
+            risks.extend(unchecked.filter(|it| !risks.contains(it)));
+        }
+        plan = api::ShapePlan { refused, ..plan }.with_notes(notes).with_notes(risks);
         plan.survival = surroundings
             .survival_after(&after, &|address| plan::last_seen(&facts, &looks, address));
         plan.obstacles.extend(refused_setting(serving, &goal).await);

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use codis_problems::{Code, Problem, Subject, problem};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::Observation;
+use codis_state::compatibility::Compatibility;
 use codis_state::goal::{destination, leave_of};
+use codis_state::script_keys::may_have_misplaced;
 use codis_state::settings::{self, Setting};
 use codis_state::spares::members;
 use pb::command::Change;
@@ -370,9 +372,25 @@ fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
             |it: &pb::Slot| has_copies(&it.leftovers_at) && (!is_dead || it.receipt.is_some());
         if has_copies(&placement.leftovers_at) || data.slots.iter().any(is_awaited) {
             next.problems.push(problem!(AwaitsOldCopies { group: group.id }));
+        } else if let Some(problem) = unmoved_keys(world, goal, group).filter(|_| !is_dead) {
+            next.problems.push(problem);
         } else {
             dissolve(world, goal, group, next);
         }
+    }
+}
+
+/// Names the keys that would leave the product with a drained master. The pool names them itself.
+fn unmoved_keys(world: &World<'_>, goal: &pb::Goal, group: &pb::Group) -> Option<Problem> {
+    let (data, server) = (world.data, &group.servers.first()?.address);
+    let is_pooled = goal.leaves.iter().any(|leave| leave.address == *server && leave.to_pool);
+    if is_pooled || !(Compatibility::of(data).keeps_drained_keys() || may_have_misplaced(data)) {
+        return None;
+    }
+    match world.answer(server).map(Observation::keys_of_clients) {
+        None => Some(problem!(AwaitsMaster { group: group.id })),
+        Some(0) => None,
+        Some(keys) => Some(problem!(DrainedServerHasKeys { server, keys })),
     }
 }
 
