@@ -57,7 +57,7 @@ failed=0
 report="# The engine's instructions per request, counted by bench/instructions.sh.
 # $(rustc --version); $(valgrind --version).
 $(grep -v "^#\|^$build " "$file" 2>/dev/null || true)"
-for load in get set mget placed limited; do
+for load in get set mget placed limited restricted; do
     requests=$(((many - few) * 16 * 16))
     read -r all atomic < <(count $load $many)
     read -r all_before atomic_before < <(count $load $few)

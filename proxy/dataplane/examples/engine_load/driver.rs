@@ -52,7 +52,7 @@ impl Load {
             let backend = number % BACKENDS;
             let key = key(backend, number);
             match name {
-                "get" | "placed" | "limited" => {
+                "get" | "placed" | "limited" | "restricted" => {
                     request(&mut requests, &[b"GET", key.as_bytes()]);
                     bulk(&mut replies[backend], &VALUE);
                 }
@@ -83,11 +83,11 @@ impl Load {
     }
 }
 
-/// The default user with all permissions, and with all three limits.
-fn limited_default() -> CentralUsers {
+/// The default user with these rules, and with all three limits.
+fn limited_default(rules: &str) -> CentralUsers {
     let edit = pb::UserEdit {
         name: DEFAULT.into(),
-        rules: ["on", "nopass", "~*", "&*", "+@all"].map(String::from).into(),
+        rules: ["on", "nopass"].into_iter().chain(rules.split(' ')).map(String::from).collect(),
         requests_per_second: Some(1 << 30),
         bytes_per_second: Some(1 << 40),
         connections: Some(SESSIONS),
@@ -127,8 +127,8 @@ impl Drive for Driver {
 
 impl Driver {
     /// Connects sessions and backends. None of the `rules` placement rules matches a key of the
-    /// load, and it stays below the limits of a user that `is_limited`.
-    pub(crate) fn new(rules: usize, is_limited: bool) -> Self {
+    /// load, and it stays below the limits that a `user` with ACL rules gets.
+    pub(crate) fn new(rules: usize, user: Option<&str>) -> Self {
         let rule = |number| PlacementRule {
             database: None,
             keys: format!("{}{number}:<queue>:*", ["bull", "rq", "resque", "asgi"][number % 4]),
@@ -158,7 +158,7 @@ impl Driver {
             placement: Arc::new(Placement::of(&rules).unwrap_or_default()),
             is_v1: false,
             copies: Default::default(),
-            users: if is_limited { limited_default() } else { CentralUsers::default() },
+            users: user.map(limited_default).unwrap_or_default(),
             rules: Default::default(),
         }));
         let (sessions, backends) = (Vec::new(), Vec::new());

@@ -1,6 +1,6 @@
 //! Runs a fixed load on the engine alone, to count its instructions: `engine_load
-//! <get|set|mget|placed|limited> <turns>`. `placed` is GET with 50 placement rules, and `limited`
-//! GET by a user with limits.
+//! <get|set|mget|placed|limited|restricted> <turns>`. `placed` is GET with 50 placement rules, and
+//! `limited` GET by a user with limits. `restricted` has both, and rules for keys and commands.
 //!
 //! The load has 16 sessions, 2 backends, 16 requests per session and turn, and values of 64 bytes.
 //! Buffers are passed in and out as by the real driver. `bench/instructions.sh` runs it under
@@ -19,10 +19,15 @@ fn main() {
     let load = Load::named(&name);
     let turns: Option<u64> = args.next().and_then(|turns| turns.parse().ok());
     let (Some(load), Some(turns)) = (load, turns) else {
-        println!("usage: engine_load <get|set|mget|placed|limited> <turns>");
+        println!("usage: engine_load <get|set|mget|placed|limited|restricted> <turns>");
         std::process::exit(2);
     };
-    let mut driver = Driver::new(if name == "placed" { 50 } else { 0 }, name == "limited");
+    let mut driver = match &name[..] {
+        "placed" => Driver::new(50, None),
+        "limited" => Driver::new(0, Some("~* &* +@all")),
+        "restricted" => Driver::new(50, Some("~key:* +@all -@dangerous")),
+        _ => Driver::new(0, None),
+    };
     let mut replies = 0;
     for turn in 1..=turns {
         replies += driver.turn_at(turn * TURN_US, &load);
