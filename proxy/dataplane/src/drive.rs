@@ -99,6 +99,9 @@ pub trait Drive {
                 Effect::Connect { backend, address } => self.on_connect(node, backend, &address)?,
                 Effect::CloseBackend { backend } => self.on_close_backend(node, backend)?,
                 Effect::CloseClient { session } => self.on_close_client(node, session)?,
+                Effect::ShutDown { session } => {
+                    self.with_engine(node, |engine| engine.on_client_eof(session));
+                }
                 Effect::Pause { session } => self.on_pause(node, session, true),
                 Effect::Resume { session } => self.on_pause(node, session, false),
                 Effect::Ask { session, sequence, args, .. } => {

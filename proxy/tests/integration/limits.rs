@@ -145,6 +145,21 @@ fn a_million_sets_sent_at_once_are_answered_with_bounded_memory() {
 }
 
 #[test]
+fn writes_behind_unread_replies_run_before_their_client_is_closed() {
+    let cluster = Cluster::with(|options| {
+        options.set("session_send_timeout = \"1s\"\nsession_output_soft = \"64kb\"")
+    });
+    let mut other = cluster.client();
+    assert_eq!(other.call(&["SET", "large", &"v".repeat(100_000)]), Value::ok());
+    // The proxy stops reading within these requests.
+    let mut deaf = cluster.client();
+    deaf.send([encode(&["GET", "large"]), encode(&["INCR", "late"])].concat().repeat(2000));
+    eventually("all have run", || other.run("GET late") == Value::bulk("2000"));
+    assert!((0..4000).any(|_| deaf.try_read().is_err()), "the client sees the end");
+    eventually("it is closed", || other.run("CLIENT LIST").text().lines().count() == 1);
+}
+
+#[test]
 fn a_client_that_never_reads_is_cut_off_and_others_continue() {
     let mut cluster = Cluster::with(|options| {
         options.set("session_output_soft = \"1mb\"").set("session_output_hard = \"8mb\"")

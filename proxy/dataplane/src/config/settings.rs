@@ -231,8 +231,8 @@ settings! {
         (Live, Tuning) session_recv_timeout: Period = Period::from_secs(30 * 60), in ANY_TIME;
         /// Formerly the size of the buffer to write to a client.
         (Ignored(BUFFERS), Tuning) session_send_bufsize: ByteSize = ByteSize(64 * KB);
-        /// How long a client may accept none of its replies before its session is closed. 0 for no
-        /// limit.
+        /// How long a client may accept none of its replies before its session is closed. Writes
+        /// that have arrived still run. 0 for no limit.
         (Live, Tuning) session_send_timeout: Period = Period::from_secs(30), in ANY_TIME;
         /// The most unanswered requests of one session. Further ones are read when earlier ones
         /// have been answered. A session starts with 8, and gets more as long as its replies are

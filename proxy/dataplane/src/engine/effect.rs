@@ -42,6 +42,12 @@ pub enum Effect {
         /// The session.
         session: SessionId,
     },
+    /// End both directions of a client's connection, without closing it. The bytes that have
+    /// arrived are still read, and `on_client_eof` follows them.
+    ShutDown {
+        /// The session.
+        session: SessionId,
+    },
     /// Resume reading from this session.
     Resume {
         /// The session.

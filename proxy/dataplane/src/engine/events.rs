@@ -257,6 +257,9 @@ impl Engine {
     pub fn finish_turn(&mut self) {
         self.fans.ask_for_acks(&mut self.core);
         self.handle_events();
+        if !self.core.claims.is_empty() {
+            self.core.end_answered_claims();
+        }
         if self.core.settling.pending {
             self.core.settle();
             self.handle_events();

@@ -49,6 +49,13 @@ impl Shard {
                 }
                 Effect::CheckAcks { backend } => self.check_acks(backend),
                 Effect::CloseClient { session } => self.close_client(session),
+                Effect::ShutDown { session } => {
+                    let token = self.connections.session(session);
+                    if let Some(socket) = token.and_then(|token| self.sockets.descriptor(token)) {
+                        // It fails only if the connection has ended, which the driver reports.
+                        let _ = rustix::net::shutdown(socket, rustix::net::Shutdown::Both);
+                    }
+                }
                 Effect::Pause { session } => {
                     if let Some(token) = self.connections.session(session) {
                         self.sockets.pause(token);

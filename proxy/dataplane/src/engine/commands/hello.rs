@@ -58,6 +58,11 @@ impl<'a> Hello<'a> {
     }
 }
 
+/// The user and the password of a valid HELLO, if it has them.
+pub(crate) fn credentials<'a>(request: &Request<'a>) -> Option<(&'a [u8], &'a [u8])> {
+    Hello::read(request).ok()?.credentials
+}
+
 impl Engine {
     /// Runs `HELLO [version [AUTH user password] [SETNAME name]]`.
     pub(in crate::engine) fn hello(&mut self, call: Call<'_>) -> Flow {

@@ -7,7 +7,7 @@
 //! - [`learn`] asks the masters about commands that the table does not have.
 
 pub(super) mod acl;
-mod hello;
+pub(super) mod hello;
 pub(super) mod learn;
 pub(super) mod local;
 mod logins;

@@ -11,15 +11,17 @@
 //! | waits for the end of CLIENT PAUSE | dropped, with those behind it | the same |
 //! | blocks | it gets what is available at once | is unblocked |
 //! | reads, and has to queue at an overloaded server | an error | |
-//! | reads, and replies cannot be sent any more | skipped | |
+//! | reads, and replies cannot be sent any more, or are not read | skipped | |
 
 use crate::clients::CutReason;
 use crate::command::{self, Route, ids};
+use crate::engine::commands::{acl, hello};
 use crate::engine::core::connections::claims::Claim;
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
-use crate::engine::core::{Call, Flags, Flow, Stall};
+use crate::engine::core::{Call, Core, Flags, Flow, Stall};
 use crate::engine::{Effect, Engine};
 use crate::ids::{BackendId, SessionId};
+use crate::users::DEFAULT;
 use codis_conventions::errors::ErrorClass;
 
 const FAILED: &str = "it has failed, and the client has closed its side of the connection";
@@ -71,7 +73,7 @@ impl Engine {
         if matches!(core.sessions[session].last_command, ids::FLUSHALL | ids::FLUSHDB) {
             begun.push(Claim::Everything);
         }
-        let writes = core.claim(session, &begun).min(WINDOW_MAX) as u32;
+        let writes = core.claim(session, &begun, logins(core, session)).min(WINDOW_MAX) as u32;
         core.note_departure(session);
         self.quotas.on_departure(core, session);
 
@@ -197,6 +199,29 @@ impl Engine {
             !shared.contains(backend) && group.is_some_and(|group| groups.contains(&group))
         };
         own.extend(core.claims.connections().filter(is_other).map(Claim::Connection));
+        groups.sort_unstable();
+        groups.dedup();
+        own.extend(groups.into_iter().map(Claim::Group));
         core.await_claims(session, &own)
     }
+}
+
+/// The users as which a session's waiting requests will log in.
+fn logins(core: &Core, session: SessionId) -> Vec<u16> {
+    let mut all = Vec::new();
+    core.waiting_requests(session, |id, request, _| {
+        let credentials = match id {
+            Some(ids::AUTH) => acl::credentials(request),
+            Some(ids::HELLO) => hello::credentials(request),
+            Some(ids::RESET) => Some((DEFAULT.as_bytes(), &b""[..])),
+            _ => None,
+        };
+        if let Some((name, password)) = credentials
+            && let Some(user) = core.users.find(name).filter(|user| !all.contains(user))
+            && core.users.get(user).lets_in(password)
+        {
+            all.push(user);
+        }
+    });
+    all
 }

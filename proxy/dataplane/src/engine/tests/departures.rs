@@ -118,6 +118,61 @@ fn a_retry_on_another_shard_waits_for_the_reply_to_the_write() {
 }
 
 #[test]
+fn a_retry_on_another_shard_waits_for_a_write_that_its_server_has_not_answered() {
+    // The keys of a transaction are unknown, so all writes to its group wait.
+    for (requests, passing) in
+        [(&["SET k old"][..], &["l own"][..]), (&["MULTI", "SET k old", "EXEC"], &[])]
+    {
+        let (mut first, mut second) = (patient(), patient());
+        (first.engine.core.settings.shards, second.engine.core.shard) = (2, 1);
+        second.engine.core.claims.shared = Arc::clone(&first.engine.core.claims.shared);
+        first.next_client();
+        first.runs(requests);
+        first.engine.on_client_eof(first.session);
+        let backend = first.backend("a:1", 0);
+        let count = first.lines(backend).len();
+        second.to(1);
+        second.runs(&["SET l own", "SET k new"]);
+        assert_eq!(second.sets(3), passing);
+        first.says(backend, if count == 1 { "+OK\r\n" } else { "+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n" });
+        first.turn();
+        assert_eq!(second.sets(3).last().expect("it goes on"), "k new");
+    }
+}
+
+#[test]
+fn a_write_keeps_its_place_behind_a_login_that_waits() {
+    for login in ["AUTH shop any", "HELLO 2 AUTH shop any"] {
+        let mut rig = patient();
+        limit(&mut rig);
+        rig.leaves_after(&["PING", "PING", "PING", login, "SET k old"]);
+        rig.next_client();
+        rig.runs(&["AUTH shop any", "SET k new"]);
+        assert_eq!(rig.sets(30), ["k old", "k new"], "{login}");
+    }
+}
+
+#[test]
+fn scripts_without_keys_and_libraries_are_claimed() {
+    use crate::engine::core::connections::claims::Claim;
+    let claims = |words: &str| {
+        let words = Vec::from_iter(words.split(' ').map(str::as_bytes));
+        let ((bytes, args), mut all) = (crate::resp::encode::request_with_args(&words), Vec::new());
+        let request = crate::resp::Request::new(&bytes, &args);
+        Claim::add(&mut all, crate::command::resolve(&request).ok(), &request);
+        all
+    };
+    for (one, other, meet) in [
+        ("EVAL text 0 k old", "SET k new", true),
+        ("EVALSHA digest 0 k old", "EVAL text 0 k new", true),
+        ("EVAL text 1 l k", "SET k new", false),
+        ("FUNCTION LOAD code", "FUNCTION DELETE name", true),
+    ] {
+        assert_eq!(claims(one).iter().any(|it| claims(other).contains(it)), meet, "{one}");
+    }
+}
+
+#[test]
 fn nobody_waits_for_a_shard_that_has_restarted() {
     let (mut first, mut second) = two_shards(limit);
     second.runs(&["SET k new"]);

@@ -549,6 +549,19 @@ impl Backend {
         None
     }
 
+    /// Like [`Backend::sent_bytes`], also for a request that has not left yet.
+    pub(crate) fn piece_from(&self, offset: u32) -> Option<&[u8]> {
+        let mut behind = self.written.wrapping_sub(offset) as usize;
+        let mut unsent = self.output.queued().rev().chain([&self.sending[..]]);
+        let has_start = |piece: &&[u8]| {
+            let has_it = behind <= piece.len();
+            behind -= if has_it { 0 } else { piece.len() };
+            has_it
+        };
+        let piece = unsent.find(has_start);
+        piece.map(|piece| &piece[piece.len() - behind..]).or_else(|| self.sent_bytes(offset))
+    }
+
     /// All bytes that are still kept. They end at `written`.
     fn kept_bytes(&self) -> Vec<u8> {
         let pieces = self.sent.iter().map(|sent| &*sent.segment).chain([&self.sending[..]]);

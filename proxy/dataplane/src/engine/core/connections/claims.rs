@@ -2,19 +2,22 @@
 //!
 //! That client may repeat the write on a new connection, with a newer value. So a session whose
 //! client leaves *claims* the keys that it has yet to write. Later writes of the same user to these
-//! keys wait for it. Other keys and other users never do, because the session may wait for long.
+//! keys wait for it. Other keys and other users do not, because the session may wait for long.
 //!
 //! A write that has been sent needs no claim against requests on the same server connection. Those
 //! on others wait for its reply, whatever their keys: the proxy may no longer have its bytes.
 //!
-//! Sessions of other shards wait for the replies to claimed writes, unless their own clients have
-//! left. Otherwise clients that write one key and close would queue up, a round trip each.
+//! Sessions of other shards wait for the replies to claimed and sent writes, unless their own
+//! clients have left. Otherwise clients that write one key and close would queue up, a round trip
+//! each. If the keys of a sent write are unknown, they wait for its group.
 //!
 //! A session waits only for earlier claims, so no wait is circular or endless.
 
 use super::shared_claims::{ClaimedWrite, Publication, SharedClaims};
 use crate::command::{self, CommandId, ids};
-use crate::engine::core::{Backend, Core, Flags, Flow, InFlight, Session, Stall};
+use crate::engine::core::routing::forward::FIRST_ARGUMENT;
+use crate::engine::core::servers::scripts::with_request;
+use crate::engine::core::{Backend, Core, Flags, Flow, InFlight, Session, Stall, runs_script};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::{Parsed, Progress, parse};
 use crate::resp::{Request, encode, inline};
@@ -29,25 +32,39 @@ const POLL_US: u64 = 1000;
 pub(crate) enum Claim {
     /// The key with this checksum, in any database.
     Key(u32),
+    /// For other shards: the group of a write in flight whose keys are unknown.
+    Group(u32),
     Everything,
     /// The connection of a write in flight. These come last in the order.
     Connection(BackendId),
 }
 
 impl Claim {
+    /// All function libraries count as one key.
+    const LIBRARIES: Self = Self::Key(0);
+
     /// Adds those of a request. `id` is `None` for a command that the table lacks.
     pub(crate) fn add(all: &mut Vec<Self>, id: Option<CommandId>, request: &Request<'_>) {
         let mut keys = Vec::new();
         match id {
             Some(ids::FLUSHALL | ids::FLUSHDB | ids::SWAPDB) => return all.push(Self::Everything),
+            Some(
+                ids::FUNCTION_LOAD
+                | ids::FUNCTION_DELETE
+                | ids::FUNCTION_FLUSH
+                | ids::FUNCTION_RESTORE,
+            ) => return all.push(Self::LIBRARIES),
             Some(id) if id == ids::EXEC || !command::may_write(id) => return,
             // A request whose keys cannot be found does not run.
             Some(id) => _ = command::keys(id, request, &mut keys),
             None => {}
         }
-        // Modules have their key there. For a script without keys, it is the script.
+        // Modules have their key there. For a script without keys, it is the script, and its first
+        // argument counts as a key, as it does for routing.
         if keys.is_empty() && request.len() > 1 {
             keys.push(1);
+            let has_argument = id.is_some_and(runs_script) && request.len() > FIRST_ARGUMENT;
+            keys.extend(has_argument.then_some(FIRST_ARGUMENT as u32));
         }
         all.extend(keys.iter().map(|at| Self::Key(crc32fast::hash(request.arg(*at as usize)))));
     }
@@ -59,6 +76,8 @@ struct Holder {
     /// The number of its place.
     number: u64,
     claims: Vec<Claim>,
+    /// The users as which its waiting requests log in.
+    logins: Vec<u16>,
     /// It has sent all its writes.
     is_sent: bool,
     /// All but this many bytes of its input are known to have run.
@@ -96,6 +115,8 @@ pub(crate) struct Claims {
     holders: BTreeMap<SessionId, Holder>,
     places: BTreeMap<SessionId, Place>,
     pub(crate) shared: Arc<SharedClaims>,
+    /// Writes in flight, each until its connection has answered up to an offset.
+    sent: Vec<(BackendId, u32, Publication)>,
     /// This shard has claims, or another one had some when this turn began.
     has_any: bool,
     /// The sessions that wait for other shards.
@@ -184,12 +205,53 @@ impl Core {
         writes
     }
 
-    fn has_write_in_flight(&self, session: SessionId, target: &Backend) -> bool {
-        let is_write = |entry: &InFlight| {
+    fn writes_in_flight<'a>(
+        &'a self,
+        session: SessionId,
+        target: &'a Backend,
+    ) -> impl Iterator<Item = &'a InFlight> {
+        let is_write = move |entry: &&InFlight| {
             self.session_of(entry) == Some(session) && command::may_write(entry.command)
         };
         // A blocked request waits for later writes.
-        target.lease.patience_us == 0 && target.in_flight.iter().rev().any(is_write)
+        let all = (target.lease.patience_us == 0).then_some(&target.in_flight);
+        all.into_iter().flatten().rev().filter(is_write)
+    }
+
+    fn has_write_in_flight(&self, session: SessionId, target: &Backend) -> bool {
+        self.writes_in_flight(session, target).next().is_some()
+    }
+
+    /// Shows a session's writes in flight to the other shards. A server takes its connections in
+    /// turns, so it may run their later writes first.
+    fn publish_sent(&mut self, session: SessionId) {
+        let mut all = Vec::new();
+        for (backend, target) in self.backends.iter() {
+            let (mut claims, mut last) = (Vec::new(), None);
+            for entry in self.writes_in_flight(session, target) {
+                let known = claims.len();
+                let add =
+                    |sent: &Request<'_>| Claim::add(&mut claims, command::resolve(sent).ok(), sent);
+                target.piece_from(entry.offset()).and_then(|bytes| with_request(bytes, add));
+                claims.extend((claims.len() == known).then_some(Claim::Group(target.group)));
+                last.get_or_insert(entry.offset());
+            }
+            let Some(last) = last else { continue };
+            let (shared, claims) =
+                (&self.claims.shared, Vec::from_iter(claims.into_iter().map(|it| (it, 0))));
+            let publication = shared.publish((self.shard, &[]), shared.take_place(), &claims);
+            publication.update(Some(self.sessions[session].user), usize::MAX);
+            all.push((backend, last.wrapping_add(1), publication));
+        }
+        self.claims.sent.extend(all);
+    }
+
+    /// Ends what [`Core::publish_sent`] has shown, as far as it has been answered.
+    #[cold]
+    pub(crate) fn end_answered_claims(&mut self) {
+        self.claims.sent.retain(|(backend, offset, _)| {
+            self.backends.get(*backend).is_some_and(|target| !target.has_answered(*offset))
+        });
     }
 
     fn place(&mut self, session: SessionId, number: u64) {
@@ -198,8 +260,12 @@ impl Core {
     }
 
     /// Gives a session whose client has left the last place. It claims what its input writes, and
-    /// `begun` for earlier requests that have yet to be sent. Returns the number of claims.
-    pub(crate) fn claim(&mut self, session: SessionId, begun: &[Claim]) -> usize {
+    /// `begun` for earlier requests that have yet to be sent. They also hold for the users of
+    /// `logins`. Returns the number of claims.
+    pub(crate) fn claim(&mut self, session: SessionId, begun: &[Claim], logins: Vec<u16>) -> usize {
+        if self.settings.shards > 1 && self.sessions[session].in_flight() > 0 {
+            self.publish_sent(session);
+        }
         let bytes = self.sessions[session].waiting_input().len();
         let (mut all, mut own) = (Vec::from_iter(begun.iter().map(|it| (*it, bytes))), Vec::new());
         self.waiting_requests(session, |id, request, behind| {
@@ -210,19 +276,15 @@ impl Core {
         all.sort_unstable();
         all.dedup_by_key(|(claim, _)| *claim);
         let is_shared = count > 0 && self.settings.shards > 1;
-        let publication = is_shared.then(|| self.claims.shared.publish(self.shard, number, &all));
+        let publish = || self.claims.shared.publish((self.shard, &logins), number, &all);
+        let publication = is_shared.then(publish);
         self.place(session, number);
-        self.add_holder(session, number, all, publication);
+        self.add_holder(session, Holder { number, logins, publication, ..Holder::default() }, all);
         count
     }
 
-    fn add_holder(
-        &mut self,
-        session: SessionId,
-        number: u64,
-        mut all: Vec<(Claim, usize)>,
-        publication: Option<Publication>,
-    ) {
+    fn add_holder(&mut self, session: SessionId, holder: Holder, mut all: Vec<(Claim, usize)>) {
+        let number = holder.number;
         let is_sent = all.is_empty();
         if self.sessions[session].in_flight() > 0 {
             let used = self.backends.iter().filter(|it| self.has_write_in_flight(session, it.1));
@@ -235,14 +297,7 @@ impl Core {
         self.claims
             .index
             .extend(all.iter().map(|(it, behind)| ((*it, number), (session, *behind))));
-        let holder = Holder {
-            number,
-            claims,
-            is_sent,
-            bytes_left: usize::MAX,
-            publication,
-            ..Holder::default()
-        };
+        let holder = Holder { claims, is_sent, bytes_left: usize::MAX, ..holder };
         holder.publish_progress(&self.sessions[session]);
         self.claims.has_any = true;
         self.claims.holders.insert(session, holder);
@@ -260,13 +315,13 @@ impl Core {
         let ahead = |(&(claim, place), &(holder, behind)): (&(Claim, u64), &(SessionId, usize))| {
             let Session { user, flags, .. } = self.sessions[holder];
             let is_ahead = place < number
-                && user == target.user
-                && flags.contains(Flags::AUTHENTICATED)
+                && (user == target.user && flags.contains(Flags::AUTHENTICATED)
+                    || holders[&holder].logins.contains(&target.user))
                 && match claim {
                     Claim::Connection(it) => {
                         self.has_write_in_flight(holder, self.backends.get(it)?)
                     }
-                    Claim::Key(_) | Claim::Everything => holders[&holder].bytes_left > behind,
+                    _ => holders[&holder].bytes_left > behind,
                 };
             is_ahead.then_some(holder)
         };
@@ -320,8 +375,10 @@ impl Core {
         let progress = (target.head, holder.bytes_left);
         if is_done {
             let (number, publication) = (holder.number, holder.publication.take());
+            let logins = std::mem::take(&mut holder.logins);
             self.remove_holder(session);
-            self.add_holder(session, number, Vec::new(), publication);
+            let rest = Holder { number, logins, publication, ..Holder::default() };
+            self.add_holder(session, rest, Vec::new());
         } else if holder.progress.replace(progress) != Some(progress) {
             let followers = std::mem::take(&mut holder.followers);
             self.wake(followers, Stall::Order);

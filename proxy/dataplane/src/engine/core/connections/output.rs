@@ -143,7 +143,7 @@ impl Output {
     }
 
     /// The bytes that have not been taken.
-    pub(crate) fn queued(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn queued(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
         self.full.iter().map(|segment| &**segment).chain([&self.tail[..]])
     }
 

@@ -1,5 +1,5 @@
-//! The [claims](super::claims) of a proxy's shards on writes that still waited when their clients
-//! left, because a retry may reach another shard.
+//! The [claims](super::claims) of a proxy's shards on writes that were unanswered when their
+//! clients left, because a retry may reach another shard.
 //!
 //! The table is usually empty. A shard then reads one counter per turn, and takes no lock.
 
@@ -17,6 +17,8 @@ const NO_USER: u32 = u32::MAX;
 struct Progress {
     shard: usize,
     user: AtomicU32,
+    /// The users as which its waiting requests log in.
+    logins: Vec<u16>,
     /// All but this many bytes of its input are known to have run.
     bytes_left: AtomicUsize,
 }
@@ -57,15 +59,19 @@ impl SharedClaims {
         self.next_place.fetch_add(1, SeqCst)
     }
 
-    /// Shows a session's claims to all shards. Each comes once, with the bytes of input behind it.
+    /// Shows a session's claims to all shards. Each comes with the bytes of input behind it.
     pub(super) fn publish(
         self: &Arc<Self>,
-        shard: usize,
+        (shard, logins): (usize, &[u16]),
         place: u64,
         claims: &[(Claim, usize)],
     ) -> Publication {
-        let progress =
-            Arc::new(Progress { shard, user: NO_USER.into(), bytes_left: usize::MAX.into() });
+        let progress = Arc::new(Progress {
+            shard,
+            user: NO_USER.into(),
+            logins: logins.to_vec(),
+            bytes_left: usize::MAX.into(),
+        });
         self.writes.write().extend(claims.iter().map(|&(claim, bytes_behind)| {
             ((claim, place), ClaimedWrite { progress: Arc::clone(&progress), bytes_behind })
         }));
@@ -85,7 +91,8 @@ impl SharedClaims {
         let is_ahead = |((_, earlier), write): &(&(Claim, u64), &ClaimedWrite)| {
             *earlier < place
                 && write.progress.shard != shard
-                && write.progress.user.load(SeqCst) == u32::from(user)
+                && (write.progress.user.load(SeqCst) == u32::from(user)
+                    || write.progress.logins.contains(&user))
                 && !write.has_ended()
         };
         let last = |claim: &Claim| writes.range((*claim, 0)..(*claim, place)).rfind(is_ahead);

@@ -1,7 +1,12 @@
 //! Closes sessions that have been silent, or have not read their replies, for too long.
+//!
+//! A client that does not read may have writes behind its replies, which Redis would have run. So
+//! its connection is shut down first, and it ends like one that the client has reset.
 
 use crate::clients::CutReason;
 use crate::engine::core::{Core, Flags, Stall};
+use crate::engine::effect::Effect;
+use crate::ids::SessionId;
 
 /// How many times sessions are checked for timeouts within the shortest timeout.
 const SWEEPS_A_TIMEOUT: u64 = 8;
@@ -38,7 +43,7 @@ impl Core {
             if session.flags.contains(Flags::DEAD) {
                 continue;
             }
-            let unread = session.output.unsent() > 0;
+            let unread = session.output.unsent() > 0 && !session.flags.contains(Flags::DEAF);
             if !unread {
                 session.progress_s = now_s;
             } else if send > 0 && now_s - session.progress_s > send {
@@ -58,7 +63,22 @@ impl Core {
             }
         }
         for (session, reason) in late {
-            self.cut(session, reason);
+            match reason == CutReason::Unread && self.may_have_writes(session) {
+                true => self.shut_down(session),
+                false => self.cut(session, reason),
+            }
         }
+    }
+
+    /// The socket of a paused session may have more requests.
+    fn may_have_writes(&self, session: SessionId) -> bool {
+        self.sessions[session].flags.contains(Flags::PAUSED) || self.has_writes_left(session)
+    }
+
+    fn shut_down(&mut self, session: SessionId) {
+        self.stats.cuts[CutReason::Unread as usize] += 1;
+        self.sessions[session].flags.insert(Flags::DEAF);
+        self.effects.push(Effect::ShutDown { session });
+        self.after_output(session);
     }
 }

@@ -125,7 +125,7 @@ impl Scripts {
 }
 
 /// Passes the request at the start of `bytes` to `take`, if it is complete.
-fn with_request<T>(bytes: &[u8], take: impl FnOnce(&Request<'_>) -> T) -> Option<T> {
+pub(crate) fn with_request<T>(bytes: &[u8], take: impl FnOnce(&Request<'_>) -> T) -> Option<T> {
     let mut progress = Progress::default();
     let Parsed::Complete(len) = parse(bytes, &mut progress, &Limits::of(bytes.len())) else {
         return None;
