@@ -147,7 +147,9 @@ fn a_million_sets_sent_at_once_are_answered_with_bounded_memory() {
 #[test]
 fn writes_behind_unread_replies_run_before_their_client_is_closed() {
     let cluster = Cluster::with(|options| {
-        options.set("session_send_timeout = \"1s\"\nsession_output_soft = \"64kb\"")
+        options
+            .set("session_send_timeout = \"1s\"\nsession_output_soft = \"64kb\"")
+            .set("session_max_pipeline = 16")
     });
     let mut other = cluster.client();
     assert_eq!(other.call(&["SET", "large", &"v".repeat(100_000)]), Value::ok());
