@@ -33,20 +33,21 @@ impl Engine {
         if let Some(latency_us) = source.lateness(self.core.now_us, self.core.settings.late_us) {
             self.core.on_late_reply(backend, latency_us);
         }
-        let mut position = 0;
-        while position < bytes.len() {
+        let mut rest = bytes;
+        while !rest.is_empty() {
             let source = &mut self.core.backends[backend];
             if !matches!(source.state, State::Ready | State::Handshake(_)) {
                 return;
             }
-            if let Some(len) = source.reply.scanner.scan_short(&bytes[position..]) {
-                self.on_reply(backend, &bytes[position..position + len]);
-                position += len;
+            if let Some(len) = source.reply.scanner.scan_short(rest) {
+                let reply;
+                (reply, rest) = rest.split_at(len);
+                self.on_reply(backend, reply);
             } else {
-                let used = self.on_long_reply(backend, &bytes[position..]);
+                let used = self.on_long_reply(backend, rest);
                 self.handle_events();
                 match used {
-                    Some(len) => position += len,
+                    Some(len) => rest = &rest[len..],
                     None => return,
                 }
             }

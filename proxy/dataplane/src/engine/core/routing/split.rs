@@ -5,7 +5,8 @@ use crate::clients::CutReason;
 use crate::command::{CommandId, Split, Splittable};
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::{
-    Body, Call, Collect, Core, Destination, Flags, Flow, Gather, InFlight, Kind, is_reserved,
+    Body, Call, Collect, Core, Destination, Flags, Flow, Gather, InFlight, Kind, Session,
+    is_reserved,
 };
 use crate::ids::{BackendId, SessionId};
 use crate::resp::reply::{Scan, Scanner, short_element};
@@ -269,41 +270,38 @@ impl Core {
         Flow::Next
     }
 
-    /// Routes one key that has no shortcut.
-    #[cold]
-    fn route_part(&mut self, session: SessionId, command: CommandId, slot: u16) -> Destination {
-        let lane = self.sessions[session].lane();
-        let read_only = crate::command::is_read_only(command);
-        let replicas_too = self.may_read_replicas(session, read_only);
-        self.route(slot, lane, replicas_too)
+    /// Routes one key that has no shortcut by `own`, the slot computed from its name.
+    #[inline(never)]
+    fn route_part(&mut self, call: Call<'_>, own: u16, key: &[u8]) -> Result<BackendId, Flow> {
+        let Call { session, id: command, .. } = call;
+        let Session { database, row, .. } = self.sessions[session];
+        if let Some(backend) = self.routes.shortcut_by_rules(database, command, (own, key), row) {
+            return Ok(backend);
+        }
+        if is_reserved(key) {
+            return Err(self.refuse_reserved(session, command));
+        }
+        let (slot, lane) = (self.routes.slot(database, key), self.sessions[session].lane());
+        let replicas_too = self.may_read_replicas(session, crate::command::is_read_only(command));
+        match self.route(slot, lane, replicas_too) {
+            Destination::To(backend) => Ok(backend),
+            Destination::Nowhere(reason) => Err(self.no_route(session, command, slot, reason)),
+        }
     }
 
     /// Finds the backend of each key. Nothing is sent unless every key has one.
     fn plan(&mut self, call: Call<'_>, keys: Splittable, plan: &mut Plan) -> Result<(), Flow> {
         let Call { session, id: command, request } = call;
-        let (row, database) = (self.sessions[session].row, self.sessions[session].database);
+        let row = self.sessions[session].row;
         plan.backends.clear();
         plan.order.clear();
+        plan.counts.clear();
         for key in keys.keys() {
             let key = request.arg(key);
-            let mut slot = slots::slot(key);
-            let known = match self.routes.shortcut(slot, row) {
-                None => self.routes.shortcut_by_rules(database, command, (slot, key), row),
-                known => known,
-            };
-            let found = match known {
-                Some(backend) => Destination::To(backend),
-                None if is_reserved(key) => return Err(self.refuse_reserved(session, command)),
-                None => {
-                    slot = self.routes.slot(database, key);
-                    self.route_part(session, command, slot)
-                }
-            };
-            let backend = match found {
-                Destination::To(backend) => backend,
-                Destination::Nowhere(reason) => {
-                    return Err(self.no_route(session, command, slot, reason));
-                }
+            let slot = slots::slot(key);
+            let backend = match self.routes.shortcut(slot, row) {
+                Some(backend) => backend,
+                None => self.route_part(call, slot, key)?,
             };
             let target = &mut self.backends[backend];
             // `target.part` may be left over from an earlier plan. The list of this plan tells
@@ -314,21 +312,18 @@ impl Core {
                 }
                 target.part = plan.backends.len() as u16;
                 plan.backends.push(backend);
+                plan.counts.push(0);
             }
+            plan.counts[usize::from(target.part)] += 1;
             plan.order.push(target.part);
         }
         Ok(())
     }
 
     /// Writes all parts in one pass over the keys.
-    fn send_parts(&mut self, call: Call<'_>, gather: u32, keys: Splittable, plan: &mut Plan) {
+    fn send_parts(&mut self, call: Call<'_>, gather: u32, keys: Splittable, plan: &Plan) {
         let Call { session, id: command, request } = call;
         let has_caching = self.sessions[session].flags.contains(Flags::CACHING);
-        plan.counts.clear();
-        plan.counts.resize(plan.backends.len(), 0);
-        for &part in &plan.order {
-            plan.counts[usize::from(part)] += 1;
-        }
         for (part, (&backend, &count)) in plan.backends.iter().zip(&plan.counts).enumerate() {
             let entry =
                 InFlight::new(command, Kind::Part { gather, part: part as u16 }, self.now_us);
