@@ -92,16 +92,14 @@ pub trait Drive {
         self.with_engine(node, Engine::finish_turn);
         let effects = self.with_engine(node, |engine| engine.take_effects(Vec::new()));
         let effects = effects.unwrap_or_default();
-        let any = !effects.is_empty();
+        let (any, mut ended) = (!effects.is_empty(), Vec::new());
         for effect in effects {
             self.observe(node, &effect);
             match effect {
                 Effect::Connect { backend, address } => self.on_connect(node, backend, &address)?,
                 Effect::CloseBackend { backend } => self.on_close_backend(node, backend)?,
                 Effect::CloseClient { session } => self.on_close_client(node, session)?,
-                Effect::ShutDown { session } => {
-                    self.with_engine(node, |engine| engine.on_client_eof(session));
-                }
+                Effect::ShutDown { session } => ended.push(session),
                 Effect::Pause { session } => self.on_pause(node, session, true),
                 Effect::Resume { session } => self.on_pause(node, session, false),
                 Effect::Ask { session, sequence, args, .. } => {
@@ -125,6 +123,11 @@ pub trait Drive {
                 | Effect::Monitored { .. }
                 | Effect::MonitorEnded { .. } => self.on_message(node, &effect)?,
             }
+        }
+        // A socket that was shut down reports its end in the next turn.
+        if !ended.is_empty() {
+            self.with_engine(node, |engine| ended.iter().for_each(|it| engine.on_client_eof(*it)));
+            self.carry_out(node)?;
         }
         Ok(any)
     }

@@ -65,6 +65,11 @@ impl Sites {
         let sites = Self::start(members);
         sites.east.admin.run(&sites.follow_command(1));
         catch_up(&sites.east);
+        // One server per group is enough for that. The other may still have to load its snapshot.
+        let is_linked = |server: &Redis| {
+            server.client().run("INFO replication").text().contains("master_link_status:up")
+        };
+        eventually("all have loaded", || sites.east.servers.iter().flatten().all(is_linked));
         sites
     }
 
