@@ -134,6 +134,9 @@ table! { ();
         "备用服务器 {server} 在组 {group} 中接替 {dead}";
     SpareReturned { server } "the replaced server {server} is back" "被替换的服务器 {server} 已恢复";
     ServerRetired { server } "{server} leaves its group" "{server} 已离开所在的组";
+    ServerRetiredWithKeys { server, keys }
+        "{server} leaves its group with {keys} keys that no move has taken along"
+        "{server} 已离开所在的组，但仍有 {keys} 个未被迁移带走的键";
     AddressesExchanged { server, address }
         "{server} and {address} exchange places, because the process of the first now answers as the second"
         "{server} 与 {address} 互换位置，因为前者的进程现在以后者的地址响应";

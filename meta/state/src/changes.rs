@@ -263,7 +263,10 @@ pub fn describe(change: &Change) -> Phrase {
             dead => phrase!(SpareUsed { server: it.address, dead, group: it.group }),
         },
         Change::SpareReturn(it) => phrase!(SpareReturned { server: it.address }),
-        Change::ServerRetire(it) => phrase!(ServerRetired { server: it.address }),
+        Change::ServerRetire(it) => match it.left_keys {
+            0 => phrase!(ServerRetired { server: it.address }),
+            keys => phrase!(ServerRetiredWithKeys { server: it.address, keys }),
+        },
         Change::ServerSetAddress(it) => {
             phrase!(AddressChanged { server: it.address, address: it.new_address })
         }

@@ -65,7 +65,9 @@ pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refu
         }
         cancel_outdated_moves(data, &goal.drained);
         data.originals = originals.or(data.originals.take());
-        data.goal = Some(pb::Goal { number, phase: Phase::Running.into(), ..goal });
+        // A command that repeats a running goal must hear of them too.
+        let left_keys = running(data).map(|last| last.left_keys.clone()).unwrap_or_default();
+        data.goal = Some(pb::Goal { number, phase: Phase::Running.into(), left_keys, ..goal });
         Ok(())
     })
 }
@@ -154,8 +156,22 @@ pub(super) fn reached(data: &mut pb::State, change: &pb::GoalReached) -> Result<
 }
 
 fn end(data: &mut pb::State, phase: Phase) {
-    let ended = |number| pb::Goal { number, phase: phase.into(), ..pb::Goal::default() };
-    data.goal = data.goal.as_ref().map(|goal| ended(goal.number));
+    data.goal = data.goal.take().map(|pb::Goal { number, left_keys, .. }| pb::Goal {
+        number,
+        phase: phase.into(),
+        left_keys,
+        ..pb::Goal::default()
+    });
+}
+
+/// Records that a drained master has left with keys.
+pub(super) fn note_left_keys(data: &mut pb::State, change: &pb::ServerRetire) {
+    if let Some(goal) = &mut data.goal
+        && data.version >= version::V6
+        && change.left_keys > 0
+    {
+        goal.left_keys.insert(change.address.clone(), change.left_keys);
+    }
 }
 
 /// Follows a server to its new address.

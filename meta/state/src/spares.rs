@@ -13,7 +13,7 @@
 use super::address::{self, Kind};
 use super::limits::{GROUP_ID_MAX, NAME_BYTES_MAX, SPARES_MAX};
 use super::refusal::Refusal;
-use super::{groups, identity, sync, text, version};
+use super::{goal, groups, identity, sync, text, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::server_retire::Fate;
@@ -170,6 +170,7 @@ pub(super) fn retire(data: &mut pb::State, change: &pb::ServerRetire) -> Result<
         }
     }
     data.spares.insert(address, spare);
+    goal::note_left_keys(data, change);
     Ok(())
 }
 

@@ -646,6 +646,13 @@ pub struct Goal {
     /// equally.
     #[prost(btree_map = "uint32, uint64", tag = "13")]
     pub capacities: ::prost::alloc::collections::BTreeMap<u32, u64>,
+    /// The drained masters that have left the product with keys, and how many each had. It outlasts
+    /// the goal's end. Since cluster version 6.
+    #[prost(btree_map = "string, uint64", tag = "14")]
+    pub left_keys: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// Nested message and enum types in `Goal`.
 pub mod goal {
@@ -2141,6 +2148,9 @@ pub struct ServerRetire {
     pub address: ::prost::alloc::string::String,
     #[prost(enumeration = "server_retire::Fate", tag = "2")]
     pub fate: i32,
+    /// How many keys no move has taken from it, if it is a drained master. See `Goal.left_keys`.
+    #[prost(uint64, tag = "3")]
+    pub left_keys: u64,
 }
 /// Nested message and enum types in `ServerRetire`.
 pub mod server_retire {

@@ -3,6 +3,7 @@
 use super::Session;
 use super::shape::LOOK_EVERY;
 use crate::{Failure, output};
+use codis_conventions::text::count;
 use codis_member::client::{Api, ClientError};
 use codis_problems::{Code, Problem, problem};
 use codis_proto::admin::v1 as api;
@@ -133,6 +134,14 @@ impl Session {
                     // A new leader counts from 0.
                     let now = self.evicted().await?;
                     self.warn_of_evictions(now.checked_sub(evicted).unwrap_or(now));
+                    for (server, keys) in &goal.left_keys {
+                        self.output.said(&format!(
+                            "warning: {server} has left with {} that no move has taken along. \
+                             Scripts may have written them, so copy those that you need before \
+                             you switch it off",
+                            count(*keys, "key")
+                        ));
+                    }
                     return Ok(self
                         .output
                         .line("codis.admin.v1.Shape", &shape, || output::shape::reached(&shape)));

@@ -151,7 +151,8 @@ impl Draw<'_> {
             }
             6 => Change::SpareReturn(pb::SpareReturn { address, run_id, tick: 1 }),
             7 | 8 => {
-                Change::ServerRetire(pb::ServerRetire { address: server, fate: self.rng.i32(0..4) })
+                let (fate, left_keys) = (self.rng.i32(0..4), yes.into());
+                Change::ServerRetire(pb::ServerRetire { address: server, fate, left_keys })
             }
             9 => Change::ServerSetAddress(pb::ServerSetAddress {
                 address: server,

@@ -14,6 +14,7 @@ use codis_state::goal::{destination, leave_of};
 use codis_state::script_keys::may_have_misplaced;
 use codis_state::settings::{self, Setting};
 use codis_state::spares::members;
+use codis_state::version::V6;
 use pb::command::Change;
 use pb::server_retire::Fate;
 
@@ -372,44 +373,49 @@ fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
             |it: &pb::Slot| has_copies(&it.leftovers_at) && (!is_dead || it.receipt.is_some());
         if has_copies(&placement.leftovers_at) || data.slots.iter().any(is_awaited) {
             next.problems.push(problem!(AwaitsOldCopies { group: group.id }));
-        } else if let Some(problem) = unmoved_keys(world, goal, group).filter(|_| !is_dead) {
-            next.problems.push(problem);
-        } else {
-            dissolve(world, goal, group, next);
+            continue;
+        }
+        match if is_dead { Ok(0) } else { left_keys(world, goal, group) } {
+            Ok(keys) => dissolve(world, (goal, group), keys, next),
+            Err(problem) => next.problems.push(*problem),
         }
     }
 }
 
-/// Names the keys that would leave the product with a drained master. The pool names them itself.
-fn unmoved_keys(world: &World<'_>, goal: &pb::Goal, group: &pb::Group) -> Option<Problem> {
-    let (data, server) = (world.data, &group.servers.first()?.address);
-    let is_pooled = goal.leaves.iter().any(|leave| leave.address == *server && leave.to_pool);
-    if is_pooled || !(Compatibility::of(data).keeps_drained_keys() || may_have_misplaced(data)) {
-        return None;
-    }
+/// How many keys leave the product with a drained master, or why it must stay. The pool names such
+/// keys itself.
+fn left_keys(world: &World<'_>, goal: &pb::Goal, group: &pb::Group) -> Result<u64, Box<Problem>> {
+    let is_pooled =
+        |master: &&String| goal.leaves.iter().any(|it| it.address == **master && it.to_pool);
+    let master = group.servers.first().map(|master| &master.address);
+    let Some(server) = master.filter(|master| !is_pooled(master)) else { return Ok(0) };
+    let keeps =
+        Compatibility::of(world.data).keeps_drained_keys() || may_have_misplaced(world.data);
     match world.answer(server).map(Observation::keys_of_clients) {
-        None => Some(problem!(AwaitsMaster { group: group.id })),
-        Some(0) => None,
-        Some(keys) => Some(problem!(DrainedServerHasKeys { server, keys })),
+        None => Err(problem!(AwaitsMaster { group: group.id }).into()),
+        Some(keys @ 1..) if keeps => Err(problem!(DrainedServerHasKeys { server, keys }).into()),
+        Some(keys) => Ok(keys),
     }
 }
 
-/// Removes a group that has neither slots nor old copies.
-fn dissolve(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next) {
+/// Removes a group that has neither slots nor old copies. Its master keeps its `keys`.
+fn dissolve(world: &World<'_>, (goal, group): (&pb::Goal, &pb::Group), keys: u64, next: &mut Next) {
     for (position, server) in group.servers.iter().enumerate().rev() {
         let leave = goal.leaves.iter().find(|leave| leave.address == server.address);
-        // Keys that no move has taken along stay on the master.
         let is_copy = position > 0 && world.is_in_step(group, server);
-        next.retire(
-            server,
-            match leave {
-                Some(leave) if leave.to_pool && is_copy => Fate::Emptied,
-                Some(leave) if leave.wipe && is_copy => Fate::Discarded,
-                Some(leave) if leave.to_pool && leave.wipe => Fate::Emptied,
-                Some(leave) if leave.to_pool => Fate::Pool,
-                _ => Fate::Freed,
-            },
-        );
+        let fate = match leave {
+            Some(leave) if leave.to_pool && is_copy => Fate::Emptied,
+            Some(leave) if leave.wipe && is_copy => Fate::Discarded,
+            Some(leave) if leave.to_pool && leave.wipe => Fate::Emptied,
+            Some(leave) if leave.to_pool => Fate::Pool,
+            _ => Fate::Freed,
+        };
+        next.change(Change::ServerRetire(pb::ServerRetire {
+            address: server.address.clone(),
+            fate: fate.into(),
+            // An older member would remember another checksum of the change.
+            left_keys: if position == 0 && world.data.version >= V6 { keys } else { 0 },
+        }));
     }
     next.change(Change::GroupRemove(pb::GroupRemove { group: group.id }));
 }

@@ -71,7 +71,8 @@ impl Next {
     }
 
     pub(super) fn retire(&mut self, server: &pb::Server, fate: pb::server_retire::Fate) {
-        let retire = pb::ServerRetire { address: server.address.clone(), fate: fate.into() };
+        let (address, fate) = (server.address.clone(), fate.into());
+        let retire = pb::ServerRetire { address, fate, left_keys: 0 };
         self.change(Change::ServerRetire(retire));
     }
 }
