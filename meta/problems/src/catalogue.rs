@@ -967,9 +967,9 @@ table! { (Severity, Effect, Remedy);
          使用了它，结果可能有误。解决办法：{advice}";
     RequestsRefused { count, command, pattern, database, client, advice } Risk Errors ListPlacement
         "{count} {command} requests of {client} for {pattern} in database {database} were refused, because they need \
-         keys of several servers. What helps: {advice}"
-        "{client} 针对数据库 {database} 中 {pattern} 的 {count} 个 {command} 请求被拒绝，因为它们需要多台服务器上的键。\
-         解决办法：{advice}";
+         keys of several servers, or their code cannot be checked for that. What helps: {advice}"
+        "{client} 针对数据库 {database} 中 {pattern} 的 {count} 个 {command} 请求被拒绝，因为它们需要多台服务器上的键，\
+         或其代码无法检查。解决办法：{advice}";
     ScriptUnchecked { client, script, database, reason, advice } Risk DataLoss ListPlacement
         "the script {script} of {client} in database {database} may use keys of other servers unnoticed: {reason}. \
          What helps: {advice}"

@@ -140,6 +140,11 @@ rows! {
         "a function library whose checks the leader has added"
         "`script_keys=refuse` only reports its keys of other servers, until it is loaded again"
         "`script_keys=refuse` refuses its keys of other servers";
+    /// Whether `script_keys=refuse` refuses code in which it cannot see the keys.
+    refuses_unchecked_code: bool = false, since V6 true,
+        "a script or function that cannot be checked"
+        "`script_keys=refuse` runs it, and `status` warns"
+        "`script_keys=refuse` refuses it, unless one server has its whole database";
     /// Whether a node of the cluster port ends subscriptions to shard channels that it has lost.
     ends_shard_subscriptions: bool = false, since V6 true,
         "a shard channel whose slot gets another node of the cluster port"

@@ -1,7 +1,7 @@
 //! Functions that use keys of other servers.
 
 use crate::bed::Bed;
-use crate::scripts::{is_refused, key_on, problems};
+use crate::scripts::{is_refused, is_unchecked, key_on, problems};
 use codis_testbed::{Client, Redis, Value, encode, eventually, not_tested};
 
 const LIBRARY: &str = "#!lua name=shop
@@ -115,12 +115,14 @@ redis.register_function('Run', function(keys, args) return loadstring and 1 end)
     let mut client = bed.proxies[0].client();
     eventually("the function is checked", || {
         let reply = put(&mut client, 2);
-        assert!(is_refused(&reply) || reply.items().len() == 3, "{reply:?}");
+        assert!(is_refused(&reply) || is_unchecked(&reply), "{reply:?}");
         is_refused(&reply)
     });
     let listed = client.run("FUNCTION LIST LIBRARYNAME shop WITHCODE");
     assert_eq!(listed.items()[0].items().last(), Some(&Value::bulk(LIBRARY)));
-    client.run("FCALL RUN 1 key");
+    assert!(is_unchecked(&client.run("FCALL RUN 1 key")));
+    bed.admin.run("config set compatibility=0.5 --confirm");
+    eventually("it runs", || client.run("FCALL RUN 1 key").error().is_none());
     eventually("status names only the other", || {
         let unchecked = problems(&bed, "ScriptUnchecked");
         unchecked.contains("script RUN of") && !unchecked.contains("script put of")

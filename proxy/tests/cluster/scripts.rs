@@ -17,6 +17,11 @@ pub fn is_refused(reply: &Value) -> bool {
     reply.error().is_some_and(|text| text.contains(STRAY))
 }
 
+/// Whether code was refused because it cannot be checked.
+pub fn is_unchecked(reply: &Value) -> bool {
+    reply.error().is_some_and(|text| text.contains("cannot check") && text.ends_with(OWN_DATABASE))
+}
+
 /// The texts of the problems with this code in `status`.
 pub fn problems(bed: &Bed, code: &str) -> String {
     let status = json(&bed.admin, "status");
@@ -142,6 +147,7 @@ fn status_and_metrics_show_hidden_refusals_until_their_advice_is_followed() {
     let sample = format!("client=\"worker\",cure=\"codis-admin {cure}\"}} {refused}\n");
     assert!(metrics.contains(&sample), "{metrics}");
 
+    bed.admin.run("config set compatibility=0.5 --confirm");
     bed.proxies[0].restart();
     let mut client = bed.proxies[0].client();
     let large = format!("return 1 --{}", "x".repeat(1 << 20));
@@ -157,6 +163,40 @@ fn status_and_metrics_show_hidden_refusals_until_their_advice_is_followed() {
     });
     assert_eq!(warnings(), [true; 2]);
     assert!(bed.admin.run("placement suggest --confirm").contains(cure));
+    assert_eq!(problems(&bed, "RequestsRefused"), "");
+}
+
+#[test]
+fn a_new_product_refuses_a_script_that_cannot_be_checked_until_its_advice_is_followed() {
+    let bed = Bed::start(1);
+    let mut client = bed.proxies[0].client();
+    let (own, far) = (key_on(1, "a"), key_on(2, "b"));
+    let write = "return redis.call('incr', ARGV[1])";
+    let (hidden, large) = (
+        format!("return loadstring([[{write} ]])()"),
+        format!("{write} --{}", "x".repeat(1 << 20)),
+    );
+    let mut requests = Vec::new();
+    for script in [hidden, large] {
+        let digest = client.call(&["SCRIPT", "LOAD", &script]).text();
+        requests.extend([("EVAL", script), ("EVALSHA", digest)]);
+    }
+    for (command, script) in &requests {
+        let call = [command, script.as_str(), "1", &own, &far];
+        assert!(is_unchecked(&client.call(&call)), "{command}");
+        client.pipeline(&["MULTI", &format!("INCR {own}")]);
+        client.call(&call);
+        assert!(is_unchecked(&client.run("EXEC")), "{command}");
+    }
+    assert_eq!(client.run("DBSIZE").integer(), 0);
+    eventually("status has the cure", || problems(&bed, "RequestsRefused").ends_with(OWN_DATABASE));
+    assert!(!codis_state::script_keys::may_have_misplaced(&bed.state()));
+    assert!(!bed.admin.run("group drain --gid 2").contains("run without checks"));
+    bed.admin.run(&format!("{OWN_DATABASE} --confirm"));
+    for (count, (command, script)) in (1..).zip(&requests) {
+        assert_eq!(client.call(&[command, script.as_str(), "1", &own, &far]).integer(), count);
+    }
+    assert_eq!(client.call(&["GET", &far]), Value::bulk("4"));
     assert_eq!(problems(&bed, "RequestsRefused"), "");
 }
 

@@ -110,6 +110,19 @@ fn a_drained_master_is_released_only_without_keys() {
 }
 
 #[test]
+fn an_upgraded_product_names_the_keys_of_a_master_that_it_has_released() {
+    let bed = Bed::start(1);
+    bed.admin.run("config set compatibility=0.5 --confirm");
+    let (key, master) = (key_on(1, "unreported"), &bed.servers[1][0]);
+    assert_eq!(master.client().call(&["SET", &key, "only"]), Value::ok());
+    let ended = bed.admin.try_run("scale --groups 1 --confirm");
+    let warning = format!("{} has left with 1 key that", master.address());
+    assert!(ended.code == Some(0) && ended.out.contains(&warning), "{ended:?}");
+    assert!(bed.admin.run("history").contains("with 1 keys that no move"));
+    assert_eq!(master.client().call(&["GET", &key]), Value::bulk("only"));
+}
+
+#[test]
 fn a_reported_script_cannot_write_among_the_old_copies_of_a_slot() {
     let key = key_on(1, "shop");
     let slot = codis_conventions::slots::slot(key.as_bytes());
@@ -260,4 +273,30 @@ fn old_copies_of_a_rule_that_return_are_not_taken_for_misplaced_keys() {
     eventually("it goes on", || json(&bed.admin, "placement list")["change"].is_null());
     let mut client = bed.proxies[0].client();
     eventually("it stays deleted", || client.call(&["GET", &key]) == Value::NullBulk);
+}
+
+#[test]
+fn the_first_plan_names_a_function_that_cannot_be_checked_also_after_a_restart() {
+    let bed = Bed::without_groups();
+    let [[first, _], [second, _]] = &bed.servers;
+    let library = "#!lua name=alias
+redis.register_function('get', function(keys) local r = redis return r.call('get', keys[1]) end)";
+    if first.client().call(&["FUNCTION", "LOAD", library]).error().is_some() {
+        return codis_testbed::not_tested("functions, which need Redis 7.0");
+    }
+    assert_eq!(first.client().run("SET old 1"), Value::ok());
+    bed.admin.run(&format!("create {} --replicas 0 --confirm", first.address()));
+    let mut proxy = Proxy::start(&bed.proxy_options());
+    let runs = |proxy: &Proxy| proxy.client().run("FCALL get 1 old") == Value::bulk("1");
+    eventually("it is stored", || {
+        runs(&proxy) && codis_state::script_keys::recorded(&bed.state()).count() == 1
+    });
+    proxy.restart();
+    bed.admin.run("group create --gid 2");
+    bed.admin.run(&format!("group add --gid 2 --addr {}", second.address()));
+    let cure = "placement add --db 0 --whole";
+    eventually("it is named", || bed.admin.run("slots rebalance").contains(cure));
+    bed.admin.run(cure);
+    bed.admin.run("slots rebalance --confirm --wait");
+    assert!(runs(&proxy));
 }

@@ -48,10 +48,7 @@ fn stored_time(data: &pb::State) -> Duration {
 fn examples(data: &pb::State, kinds: Vec<(CrossSlot, u64)>) -> Vec<pb::requests_seen::Kind> {
     let has_one_owner = groups_with_slots(data).len() == 1;
     let matters = |(kind, hour): &(CrossSlot, u64)| {
-        // Only the servers show whether a library has got its checks since.
-        kind.doubt() != ScriptDoubt::PlainLibrary
-            && (has_one_owner || fails(kind))
-            && hour + HOURS_MAX > data.hours
+        (has_one_owner || fails(kind)) && hour + HOURS_MAX > data.hours
     };
     let (kinds, hours): (Vec<_>, Vec<_>) = kinds.into_iter().filter(matters).unzip();
     let rules = data.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
@@ -62,7 +59,9 @@ fn examples(data: &pb::State, kinds: Vec<(CrossSlot, u64)>) -> Vec<pb::requests_
         for place in suggestion.requests {
             let mut kind = kinds[place].clone();
             // Each of these is cured by itself.
-            let script = (kind.doubt() == ScriptDoubt::UnknownText).then(|| kind.script.clone());
+            let is_own =
+                matches!(kind.doubt(), ScriptDoubt::UnknownText | ScriptDoubt::PlainLibrary);
+            let script = is_own.then(|| kind.script.clone());
             if outcomes.insert((script, kind.database, kind.doubt, fails(&kind), kind.strayed > 0))
             {
                 kind.client.truncate(kind.client.floor_char_boundary(CLIENT_BYTES_MAX));

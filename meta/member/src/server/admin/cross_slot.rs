@@ -206,11 +206,13 @@ pub(super) async fn left_behind(
 pub(super) fn unchecked_code(serving: &Serving, data: &pb::State) -> Option<Problem> {
     let is_unchecked =
         |kind: &CrossSlot| !matches!(kind.doubt(), ScriptDoubt::None | ScriptDoubt::ListsUntagged);
-    let cause = if settings::text(data, Setting::ScriptKeys) == "off" {
-        "script_keys = off".to_owned()
-    } else {
-        let kind = seen(serving, data).into_iter().find(is_unchecked)?;
-        format!("{} {}", kind.command.to_uppercase(), kind.script)
+    let cause = match settings::text(data, Setting::ScriptKeys) {
+        "off" => "script_keys = off".to_owned(),
+        "refuse" if Compatibility::of(data).refuses_unchecked_code() => return None,
+        _ => {
+            let kind = seen(serving, data).into_iter().find(is_unchecked)?;
+            format!("{} {}", kind.command.to_uppercase(), kind.script)
+        }
     };
     Some(problem!(MoveMissesUncheckedWrites { cause }))
 }

@@ -174,7 +174,7 @@ impl Libraries {
         masters.retain(|_, master| master.last.info.memory.libraries > Some(0));
         let mut reports = if masters.is_empty() { Vec::new() } else { self.links.cross_slots() };
         reports.retain(|report| self.seems_outdated(report));
-        let reports = reports.iter().map(|report| report.strayed).sum();
+        let reports = reports.iter().map(|report| report.strayed + report.refused).sum();
         let fingerprint = |(group, master): (&u32, &&Polled)| {
             let (run_id, memory) = (master.last.stored_run_id(), &master.last.info.memory);
             let (libraries, functions) = (memory.libraries, memory.functions);

@@ -104,7 +104,7 @@ impl Engine {
             && let Kind::Reply { session, sequence } = entry.kind
         {
             #[cfg(feature = "fault-injection")]
-            self.core.injected.saw(&source.address, source.sent_bytes(entry.offset()), bytes);
+            self.core.injected.saw(&source.address, source.piece_from(entry.offset()), bytes);
             source.in_flight.pop_front();
             self.record_latency(entry.command, entry.since_us, backend, &entry);
             return self.core.deliver_inline(session, sequence, bytes);

@@ -89,7 +89,7 @@ impl Slowlog {
             return;
         }
         let source = &core.backends[backend];
-        let args = match source.sent_bytes(entry.offset()) {
+        let args = match source.piece_from(entry.offset()) {
             Some(bytes) => {
                 logged_args(core.without_checks(entry.command, bytes).as_deref().unwrap_or(bytes))
             }

@@ -322,3 +322,36 @@ fn keyless_commands_that_may_write_wait_while_a_master_changes() {
     rig.serve();
     assert!(rig.sent(a).is_empty());
 }
+
+const COMPUTES: &str = "EVAL return(redis.call('incr','l')) 0";
+
+#[test]
+fn a_handover_waits_for_a_script_after_watch_whatever_keys_it_declares() {
+    for (request, expected) in [("INCR k", &[2][..]), (COMPUTES, &[])] {
+        let mut rig = Rig::new(settings());
+        rig.runs(&["WATCH k"]);
+        let own = rig.only_dedicated("a:1");
+        rig.lines(own);
+        rig.says(own, "+OK\r\n");
+        rig.runs(&["MULTI", request, "EXEC"]);
+        assert_eq!(rig.lines(own).len(), 3);
+        assert_eq!(rig.change(2, &[("l", MOVING_TO_B)]), expected, "{request}");
+    }
+}
+
+#[test]
+fn a_script_without_keys_waits_for_a_handover_of_the_server_of_its_transaction() {
+    let mut rig = Rig::new(settings());
+    let change = |rig: &mut Rig, epoch, state| {
+        let mut topology = groups(epoch, &["a:1", "b:1"], &[("k", ON_B), ("l", state)]);
+        topology.rules.script_keys = crate::topology::ScriptKeys::Refuse;
+        rig.engine.on_topology(&Arc::new(topology));
+        rig.settled();
+    };
+    change(&mut rig, 2, SlotState::Preparing { from: GroupIndex(1), to: GroupIndex(0) });
+    rig.runs(&["MULTI", "INCR k", COMPUTES, "EXEC"]);
+    let b = rig.backend("b:1", 0);
+    assert!(rig.sent(b).is_empty());
+    change(&mut rig, 3, SlotState::Stable(GroupIndex(0)));
+    assert!(rig.lines(b).contains(&"INCR k".to_owned()));
+}

@@ -2,11 +2,12 @@
 //!
 //! A `Backend` outlives its connections. When a connection is lost, it backs off and then asks for
 //! a new one. The rules for failures are in [`crate::engine::core::servers::connection`]; this file
-//! holds the data structures.
+//! holds the data structures. [`super::kept`] has the bytes that have left its output.
 
 use super::in_flight::Unconfirmed;
+use super::kept::Kept;
 use super::login::PendingLogin;
-use super::output::{Output, SEGMENT_BYTES_MAX, Segment};
+use super::output::{Output, SEGMENT_BYTES_MAX};
 use super::pool::Pool;
 use crate::engine::core::servers::overload::Throttle;
 use crate::engine::core::{InFlight, Lane};
@@ -67,14 +68,6 @@ pub(crate) enum State {
     Down,
 }
 
-/// Bytes that were sent but not all answered. They are kept for the slow log, and to be sent again.
-#[derive(Debug)]
-struct Sent {
-    /// The offset after the last byte.
-    end: u32,
-    segment: Segment,
-}
-
 /// One connection to a server.
 #[derive(Debug)]
 pub(crate) struct Backend {
@@ -118,13 +111,9 @@ pub(crate) struct Backend {
     pub(crate) unconfirmed: VecDeque<Unconfirmed>,
     /// The requests to send. They are sent in state `Ready` only.
     pub(crate) output: Output,
-    sent: VecDeque<Sent>,
-    /// The segment that the driver is sending; empty if there is none.
-    sending: Rc<Vec<u8>>,
+    pub(super) kept: Kept,
     /// All bytes ever written to `output`, wrapping.
     pub(crate) written: u32,
-    /// All bytes ever taken from `output`, wrapping.
-    taken: u32,
     /// Sessions that wait for fewer requests to be in flight.
     pub(crate) waiters: Vec<SessionId>,
     /// Its server is slow, so sessions take turns.
@@ -312,10 +301,8 @@ impl Backend {
             write_acks: WriteAcks::default(),
             unconfirmed: VecDeque::new(),
             output: Output::default(),
-            sent: VecDeque::new(),
-            sending: Rc::default(),
+            kept: Kept::default(),
             written: 0,
-            taken: 0,
             waiters: Vec::new(),
             throttle: None,
             round_trip_us: 0,
@@ -401,24 +388,6 @@ impl Backend {
             && self.output.unsent() == 0
     }
 
-    /// Appends the start of a relayed request, of which the driver has sent `count` bytes. The
-    /// offsets leave out the bytes of its value that were spliced.
-    pub(crate) fn append_sent(
-        &mut self,
-        pool: &mut Pool,
-        mut head: Vec<u8>,
-        count: usize,
-        now_us: u64,
-    ) {
-        debug_assert!(self.output.unsent() == 0 && self.sending.is_empty());
-        self.written = self.written.wrapping_add(count as u32);
-        self.taken = self.written;
-        self.append(pool, &head[count..]);
-        head.truncate(count);
-        self.sent.push_back(Sent { end: self.taken, segment: Segment::Owned(head) });
-        self.count_sent(0, now_us);
-    }
-
     /// [`Backend::append`] that does not copy many bytes.
     pub(crate) fn append_buffer(&mut self, pool: &mut Pool, bytes: Vec<u8>) {
         if bytes.len() < SEGMENT_BYTES_MAX / 4 {
@@ -487,115 +456,6 @@ impl Backend {
         (answer, send)
     }
 
-    /// Returns the next bytes to send.
-    #[inline]
-    pub(crate) fn take(&mut self) -> Option<Segment> {
-        match self.state {
-            State::Ready => {
-                let segment = self.output.take()?;
-                self.taken = self.taken.wrapping_add(segment.len() as u32);
-                match segment {
-                    Segment::Owned(bytes) => *Rc::make_mut(&mut self.sending) = bytes,
-                    Segment::Shared(bytes) => self.sending = bytes,
-                }
-                Some(Segment::Shared(Rc::clone(&self.sending)))
-            }
-            State::Handshake(_) if !self.handshake.greeting.is_empty() => {
-                self.handshake.greeting_out = true;
-                Some(Segment::Owned(std::mem::take(&mut self.handshake.greeting)))
-            }
-            _ => None,
-        }
-    }
-
-    /// Keeps a segment that was sent until all its replies have come.
-    pub(crate) fn keep_sent(&mut self, pool: &mut Pool, segment: Segment) {
-        drop(segment);
-        let segment = match Rc::get_mut(&mut self.sending) {
-            Some(bytes) => Segment::Owned(std::mem::take(bytes)),
-            None => Segment::Shared(std::mem::take(&mut self.sending)),
-        };
-        // Only one segment is being sent at a time, so this one ends at `taken`.
-        if self.in_flight.is_empty() {
-            pool.put(segment);
-        } else {
-            self.sent.push_back(Sent { end: self.taken, segment });
-        }
-    }
-
-    /// Releases the segments whose requests have all been answered.
-    #[inline]
-    pub(crate) fn release_sent(&mut self, pool: &mut Pool) {
-        let oldest = self.owed().next().map(|entry| entry.offset);
-        while let Some(first) = self.sent.front() {
-            if oldest.is_some_and(|oldest| !before_or_at(first.end, oldest)) {
-                break;
-            }
-            if let Some(first) = self.sent.pop_front() {
-                pool.put(first.segment);
-            }
-        }
-    }
-
-    /// The bytes from the start of a request in flight, if they are still kept.
-    pub(crate) fn sent_bytes(&self, offset: u32) -> Option<&[u8]> {
-        for sent in &self.sent {
-            let start = sent.end.wrapping_sub(sent.segment.len() as u32);
-            let inside = offset.wrapping_sub(start);
-            if (inside as usize) < sent.segment.len() {
-                return Some(&sent.segment[inside as usize..]);
-            }
-        }
-        None
-    }
-
-    /// Like [`Backend::sent_bytes`], also for a request that has not left yet.
-    pub(crate) fn piece_from(&self, offset: u32) -> Option<&[u8]> {
-        let mut behind = self.written.wrapping_sub(offset) as usize;
-        let mut unsent = self.output.queued().rev().chain([&self.sending[..]]);
-        let has_start = |piece: &&[u8]| {
-            let has_it = behind <= piece.len();
-            behind -= if has_it { 0 } else { piece.len() };
-            has_it
-        };
-        let piece = unsent.find(has_start);
-        piece.map(|piece| &piece[piece.len() - behind..]).or_else(|| self.sent_bytes(offset))
-    }
-
-    /// All bytes that are still kept. They end at `written`.
-    fn kept_bytes(&self) -> Vec<u8> {
-        let pieces = self.sent.iter().map(|sent| &*sent.segment).chain([&self.sending[..]]);
-        pieces.chain(self.output.queued()).collect::<Vec<_>>().concat()
-    }
-
-    /// Like [`Backend::sent_bytes`], also for a request that is in several segments.
-    pub(crate) fn bytes_from(&self, offset: u32) -> Vec<u8> {
-        let mut bytes = self.kept_bytes();
-        let start = bytes.len().checked_sub(self.written.wrapping_sub(offset) as usize);
-        start.map(|start| bytes.split_off(start)).unwrap_or_default()
-    }
-
-    /// Whether the request at this offset has not been passed to the driver yet.
-    pub(crate) fn is_in_batch(&self, offset: u32) -> bool {
-        self.written.wrapping_sub(offset) <= self.written.wrapping_sub(self.taken)
-    }
-
-    /// The bytes of each request in flight.
-    pub(crate) fn request_bytes(&self) -> impl Iterator<Item = Vec<u8>> {
-        let bytes = self.kept_bytes();
-        let first = self.written.wrapping_sub(bytes.len() as u32);
-        let starts = self.in_flight.iter().map(|entry| entry.offset);
-        let ends = starts.clone().skip(1).chain([self.written]);
-        let place = move |offset: u32| offset.wrapping_sub(first) as usize;
-        let of = move |(start, end)| bytes.get(place(start)..place(end)).map(<[u8]>::to_vec);
-        starts.zip(ends).map(of).map(Option::unwrap_or_default)
-    }
-
-    /// Whether the driver has got a part of a request in flight, so that it may reach the server.
-    pub(crate) fn has_left(&self, entry: &InFlight) -> bool {
-        !before_or_at(self.taken, entry.offset)
-    }
-
     /// The lane of the sessions that share it.
     pub(crate) fn lane(&self) -> Lane {
         let Self { database, protocol, no_touch, user, .. } = *self;
@@ -605,11 +465,7 @@ impl Backend {
     /// Clears the state of the lost connection, with its requests in flight.
     pub(crate) fn reset(&mut self, pool: &mut Pool) {
         self.output.clear(pool);
-        self.sending = Rc::default();
-        for sent in std::mem::take(&mut self.sent) {
-            pool.put(sent.segment);
-        }
-        self.taken = self.written;
+        self.kept.clear(pool, self.written);
         self.handshake.greeting = Vec::new();
         self.handshake.greeting_out = false;
         self.reply = Reading::default();
@@ -644,7 +500,7 @@ impl Backend {
 
 /// Whether offset `a` is not after offset `b`, both wrapping.
 #[inline]
-fn before_or_at(a: u32, b: u32) -> bool {
+pub(super) fn before_or_at(a: u32, b: u32) -> bool {
     b.wrapping_sub(a) < u32::MAX / 2
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod flags;
 pub(crate) mod gather;
 pub(crate) mod in_flight;
 mod io;
+mod kept;
 pub(crate) mod lane;
 pub(crate) mod login;
 pub(crate) mod output;

@@ -198,29 +198,32 @@ impl Core {
         advice
     }
 
-    /// Records a call of a script or a function that is not checked, at most once a second.
+    /// Records a call of a script or a function that is not checked. One that runs is recorded at
+    /// most once a second.
     #[cold]
     pub(crate) fn note_unchecked(
         &mut self,
         call: ScriptCall<'_>,
-        script: &[u8],
         doubt: ScriptDoubt,
+        is_refused: bool,
     ) {
         let ScriptCall { session, id, database, .. } = call;
         // Another server would lack a script that no proxy can load.
         if self.is_whole(database) && doubt != ScriptDoubt::UnknownText {
             return;
         }
-        let (now, script) = (self.now_s(), &script[..script.len().min(KEY_BYTES_MAX)]);
+        let name = call.name();
+        let (now, script) = (self.now_s(), &name[..name.len().min(KEY_BYTES_MAX)]);
         let (second, noted) = &mut self.cross_slots.unchecked;
         if std::mem::replace(second, now) != now {
             noted.clear();
         }
-        if noted.len() < KINDS_MAX && noted.insert((database, script.to_vec())) {
+        if is_refused || noted.len() < KINDS_MAX && noted.insert((database, script.to_vec())) {
             let kind = self.kind_of(Some(session), (id, database), [None, None]);
             let (script, doubt) = (script.escape_ascii().to_string(), doubt.into());
-            let strayed = (!self.routes.has_one_owner).into();
-            self.add_kind(CrossSlot { strayed, doubt, script, ..kind });
+            let (refused, strayed) =
+                (is_refused.into(), (!is_refused && !self.routes.has_one_owner).into());
+            self.add_kind(CrossSlot { refused, strayed, doubt, script, ..kind });
         }
     }
 

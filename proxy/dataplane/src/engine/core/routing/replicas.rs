@@ -100,7 +100,7 @@ impl Core {
 
     /// The bytes of a request that was sent, if they are still kept, and the slots of its keys.
     fn read_again(&self, backend: BackendId, entry: &InFlight) -> Option<(Vec<u8>, SlotSet)> {
-        let bytes = self.backends[backend].sent_bytes(entry.offset())?;
+        let bytes = self.backends[backend].piece_from(entry.offset())?;
         let mut progress = Progress::default();
         let Parsed::Complete(len) = parse(bytes, &mut progress, &self.settings.limits) else {
             return None;

@@ -216,7 +216,9 @@ impl Core {
         let concerns = |target: &Backend| match target.role {
             Role::Controller => false,
             Role::Dedicated => {
-                target.lease.apart || slots.iter().any(|slot| target.lease.slots.contains(*slot))
+                target.lease.apart
+                    || target.may_run_script()
+                    || slots.iter().any(|slot| target.lease.slots.contains(*slot))
             }
             _ => true,
         };

@@ -1,11 +1,12 @@
 //! EXEC: the queue is sent as one piece, and the replies come back as one.
 
-use super::scripts::{QueuedScripts, must_wait_for_script};
+use super::scripts::{QueuedScripts, obstacle_to_scripts};
 use super::{Later, Queued, Replay, Step, Transaction, Transactions};
 use crate::command::{CommandId, ids};
 use crate::config;
 use crate::engine::core::servers::health::{command_of_exec, may_take_long};
 use crate::engine::core::servers::requests::{EXEC, MULTI};
+use crate::engine::core::servers::scripts::Obstacle;
 use crate::engine::core::{Body, Core, Destination, Flags, Flow, Kind, Location, Stall};
 use crate::engine::features::transaction::division::{refuse_queue, restricts_scripts};
 use crate::engine::features::transaction::queue::{refusal_of_queue, refuse_queued_sort};
@@ -107,9 +108,15 @@ impl Transactions {
             }
             None => None,
         };
-        if transaction.runs_script() && must_wait_for_script(core, session, &transaction) {
-            core.wait_for_script(session, id);
-            return self.offer_exec_again(core, session, transaction);
+        if transaction.runs_script() {
+            match obstacle_to_scripts(core, session, &transaction, &slots) {
+                Some(Obstacle::Passing) => {
+                    core.wait_for_script(session, id);
+                    return self.offer_exec_again(core, session, transaction);
+                }
+                Some(Obstacle::Refusal(text)) => return self.refuse_exec(core, session, &text),
+                None => {}
+            }
         }
         let location = core.routes.locate(&slots);
         let restricts = restricts_scripts(core, session, &transaction);

@@ -417,14 +417,18 @@ fn slots_of(core: &Core, transaction: &Transaction) -> SlotSet {
     transaction.each(|item| {
         if let Item::Request(id, request, database) = item {
             let found = slots_of_queued(core, database, id, request);
-            // A script without keys and arguments can run wherever the others do.
-            let of_database = core.routes.topology.placement.of_database(database.into());
-            let runs_anywhere =
-                runs_script(id) && request.len() <= FIRST_ARGUMENT && of_database.is_none();
-            if runs_anywhere { &mut of_any } else { &mut slots }.extend(&found);
+            if runs_anywhere(core, database, id, request) { &mut of_any } else { &mut slots }
+                .extend(&found);
         }
     });
     if slots.is_empty() { of_any } else { slots }
+}
+
+/// Whether it is a script without keys and arguments, which runs wherever the other requests do.
+fn runs_anywhere(core: &Core, database: u16, id: CommandId, request: &Request<'_>) -> bool {
+    runs_script(id)
+        && request.len() <= FIRST_ARGUMENT
+        && core.routes.topology.placement.of_database(database.into()).is_none()
 }
 
 /// The slots that a request queued for servers concerns.

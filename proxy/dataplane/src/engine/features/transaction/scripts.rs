@@ -1,11 +1,12 @@
 //! The scripts of a transaction; see [`crate::engine::core::servers::scripts`].
 
-use super::{Item, Queued, Transaction, slots_of_queued};
+use super::{Item, Queued, Transaction, runs_anywhere, slots_of_queued};
 use crate::command::CommandId;
-use crate::engine::core::servers::scripts::{Company, ScriptCall};
-use crate::engine::core::{Core, runs_script};
+use crate::engine::core::servers::scripts::{Company, Obstacle};
+use crate::engine::core::{Call, Core, runs_script};
 use crate::ids::{BackendId, SessionId};
-use std::collections::VecDeque;
+use crate::slots::SlotSet;
+use std::collections::{BTreeSet, VecDeque};
 
 /// For each call of a script that one server gets: the request to send in its place, if any.
 pub(super) struct QueuedScripts(VecDeque<Option<Vec<u8>>>);
@@ -24,7 +25,7 @@ impl QueuedScripts {
             transaction.each(|item| {
                 let Item::Request(id, request, database) = item else { return };
                 if runs_script(id) && is_own(index) {
-                    let call = ScriptCall { session, id, request, database };
+                    let call = core.script_call(Call { session, id, request }, database);
                     let replacement = core.prepare_script(backend, call, Company::Transaction);
                     calls.push_back(replacement.map(|it| it.bytes));
                 }
@@ -44,28 +45,33 @@ impl QueuedScripts {
     }
 }
 
-/// See [`Core::script_must_wait`].
-pub(super) fn must_wait_for_script(
+/// The first obstacle to a script of a transaction that concerns these slots.
+pub(super) fn obstacle_to_scripts(
     core: &mut Core,
     session: SessionId,
     transaction: &Transaction,
-) -> bool {
+    slots: &SlotSet,
+) -> Option<Obstacle> {
     // SCRIPT LOAD runs after the servers have answered, which is too late for calls behind it.
     for queued in &transaction.queue {
         if let Queued::After(bytes) = queued {
             core.remember_if_loaded(bytes);
         }
     }
-    let mut waits = false;
+    let mut obstacle = None;
     transaction.each(|item| match item {
-        Item::Request(id, request, database) if runs_script(id) && !waits => {
+        Item::Request(id, request, database) if runs_script(id) && obstacle.is_none() => {
+            let mut own = slots_of_queued(core, database, id, request);
+            if runs_anywhere(core, database, id, request) {
+                own.extend(slots);
+            }
             let topology = &core.routes.topology;
-            let slot = slots_of_queued(core, database, id, request).iter().next();
-            let group = slot.and_then(|slot| topology.slots[usize::from(slot)].state.group());
-            let group = group.map_or(0, |group| topology.group(group).id);
-            waits = core.script_must_wait(group, ScriptCall { session, id, request, database });
+            let groups = own.iter().filter_map(|it| topology.slots[usize::from(it)].state.group());
+            let groups: BTreeSet<u32> = groups.map(|group| topology.group(group).id).collect();
+            let call = core.script_call(Call { session, id, request }, database);
+            obstacle = groups.into_iter().find_map(|group| core.obstacle_to(group, call));
         }
         _ => {}
     });
-    waits
+    obstacle
 }

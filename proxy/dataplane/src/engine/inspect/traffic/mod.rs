@@ -127,7 +127,7 @@ fn chosen_key(
     entry: &InFlight,
     choose: impl FnOnce(usize) -> usize,
 ) -> Option<Key> {
-    let bytes = source.sent_bytes(entry.offset())?;
+    let bytes = source.piece_from(entry.offset())?;
     let mut progress = Progress::default();
     let parsed = request::parse(bytes, &mut progress, &Limits::of(bytes.len()));
     let Parsed::Complete(len) = parsed else {

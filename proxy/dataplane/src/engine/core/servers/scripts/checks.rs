@@ -227,14 +227,9 @@ impl Core {
         Some(scripts.checks.of(digest, body))
     }
 
-    /// Whether code that cannot be checked has to wait, because it could write misplaced keys while
-    /// a move collects them.
-    pub(super) fn holds_unchecked(&self, call: ScriptCall<'_>) -> bool {
-        self.routes.topology.rules.collects_misplaced && !self.is_whole(call.database)
-    }
-
-    pub(super) fn is_unchecked(&mut self, call: ScriptCall<'_>, digest: Digest) -> bool {
-        self.known_script(call, digest).is_some_and(|it| it.analysis.doubt != ScriptDoubt::None)
+    /// Why a script cannot be checked, if that is so.
+    pub(super) fn doubt_of_script(&mut self, call: ScriptCall<'_>, digest: Digest) -> ScriptDoubt {
+        self.known_script(call, digest).map_or(ScriptDoubt::UnknownText, |it| it.analysis.doubt)
     }
 
     /// Whether a call of the script with this digest gets checks.
@@ -279,12 +274,12 @@ impl Core {
         }
         let Some(known) = self.known_script(call, digest) else {
             if is_watched {
-                self.note_unchecked(call, hex(&digest).as_bytes(), ScriptDoubt::UnknownText);
+                self.note_unchecked(call, ScriptDoubt::UnknownText, false);
             }
             return None;
         };
         if known.analysis.doubt != ScriptDoubt::None {
-            self.note_unchecked(call, hex(&digest).as_bytes(), known.analysis.doubt);
+            self.note_unchecked(call, known.analysis.doubt, false);
         }
         let (checks, placement) = (&mut self.scripts.checks, &self.routes.topology.placement);
         let marked = known.analysis.marked.as_ref()?;

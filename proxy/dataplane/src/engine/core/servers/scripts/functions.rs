@@ -65,30 +65,29 @@ impl Functions {
 }
 
 impl Core {
-    fn checks_functions(&self) -> bool {
+    pub(super) fn checks_functions(&self) -> bool {
         let is_watched = self.watches_scripts() && self.compatibility().prepares_first_split();
         self.routes.topology.rules.checks_functions
             && (is_watched || self.script_keys() != ScriptKeys::Off)
     }
 
-    /// Whether a call has to wait: for the list of the group's functions, or because it may use
-    /// keys that are being handed over.
-    pub(super) fn function_must_wait(&mut self, group: u32, call: ScriptCall<'_>) -> bool {
-        if !self.checks_functions() {
-            return false;
-        }
+    /// Whether the function of a call lacks checks. `None` while the call has to wait for the list
+    /// of the group's functions.
+    pub(super) fn doubt_of_function(
+        &mut self,
+        group: u32,
+        call: ScriptCall<'_>,
+    ) -> Option<ScriptDoubt> {
         let name = call.request.arg(1).to_ascii_lowercase();
         let known = self.scripts.functions.entry(group).or_default();
         let (form, age_us) = (known.forms.get(&name).copied(), self.now_us - known.listed_us);
         let is_known = form.is_some() || known.missing >= MISSING_MAX;
-        let is_held = match form {
-            Some(Form::Plain) => self.holds_unchecked(call),
-            _ => self.gives_keys(group),
-        };
-        if is_known && age_us < REFRESH_US || !self.ask_for_functions(group, name) {
-            return is_held;
-        }
-        !is_known || age_us >= 2 * REFRESH_US || is_held
+        let is_asked = (!is_known || age_us >= REFRESH_US) && self.ask_for_functions(group, name);
+        let waits = is_asked && (!is_known || age_us >= 2 * REFRESH_US);
+        (!waits).then_some(match form {
+            Some(Form::Plain) => ScriptDoubt::PlainLibrary,
+            _ => ScriptDoubt::None,
+        })
     }
 
     /// Returns whether the answer will come.
@@ -114,6 +113,7 @@ impl Core {
     /// Handles a master's list of functions; `None` if its connection was lost.
     #[cold]
     pub(crate) fn on_twins(&mut self, group: u32, reply: Option<&[u8]>) {
+        let needs_checks = self.refuses_unchecked_code();
         let known = self.scripts.functions.entry(group).or_default();
         if let (Some(name), Some(reply)) = (known.asked_for.take(), reply) {
             let is_refused = read::error(reply).is_some();
@@ -122,7 +122,9 @@ impl Core {
             }
             let is_temporary =
                 matches!(Condition::of_reply(reply), Some(Condition::Busy | Condition::Loading));
-            let form = if is_refused && !is_temporary { Form::Plain } else { Form::Missing };
+            // The call of a twin is safe without a list: the server fails it if there is none.
+            let is_plain = is_refused && !is_temporary && !needs_checks;
+            let form = if is_plain { Form::Plain } else { Form::Missing };
             known.missing += usize::from(!known.forms.contains_key(&name));
             known.forms.entry(name).or_insert(form);
             known.listed_us = self.now_us;
@@ -154,7 +156,7 @@ impl Core {
         let known = self.scripts.functions.get(&group);
         let form = known.and_then(|known| known.forms.get(&name.to_ascii_lowercase()));
         if form == Some(&Form::Plain) || !self.checks_functions() {
-            self.note_unchecked(call, name, ScriptDoubt::PlainLibrary);
+            self.note_unchecked(call, ScriptDoubt::PlainLibrary, false);
             return None;
         }
         let only_reports = !is_watched

@@ -11,8 +11,9 @@
 //! [`checks`] sends a script with checks of its keys in place of the client's, and [`repeats`]
 //! leaves its text out where it can. [`functions`] does the same for functions. [`replies`] hides
 //! all that from the client. With one group, [`watch`] chooses some calls for checks. [`outdated`]
-//! handles calls whose topology has changed.
+//! handles calls whose topology has changed, and [`admission`] says which must wait or fail.
 
+mod admission;
 mod checks;
 mod functions;
 mod outdated;
@@ -28,6 +29,7 @@ use crate::ids::{BackendId, SessionId};
 use crate::resp::request::{Limits, Parsed, Progress, parse};
 use crate::resp::{Request, write};
 use crate::topology::ScriptKeys;
+pub(crate) use admission::Obstacle;
 use ahash::AHashMap;
 use checks::{Checked, Substitute};
 use codis_service::hex::hex;
@@ -35,6 +37,7 @@ use codis_state::scripts::{BYTES_MAX, Digest, Library, News, OWN, SCRIPTS_MAX, S
 pub(crate) use outdated::checks_differ;
 pub(crate) use repeats::{Company, Retry};
 use sha1::{Digest as _, Sha1};
+use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -55,6 +58,15 @@ pub(crate) struct ScriptCall<'a> {
     pub(crate) id: CommandId,
     pub(crate) request: &'a Request<'a>,
     pub(crate) database: u16,
+    /// That of its script; `None` for a function, and for what is no digest.
+    digest: Option<Digest>,
+}
+
+impl ScriptCall<'_> {
+    /// The name of its function, or the digest of its script in hexadecimal digits.
+    pub(crate) fn name(&self) -> Cow<'_, [u8]> {
+        self.digest.map_or(self.request.arg(1).into(), |digest| hex(&digest).into_bytes().into())
+    }
 }
 
 /// A request to send in place of a client's call.
@@ -166,9 +178,11 @@ impl Core {
             return flow;
         }
         let database = self.sessions[session].database;
-        let script = ScriptCall { session, id, request, database };
-        if self.script_must_wait(self.backends[backend].group, script) {
-            return self.wait_for_script(session, id);
+        let script = self.script_call(call, database);
+        match self.obstacle_to(self.backends[backend].group, script) {
+            Some(Obstacle::Passing) => return self.wait_for_script(session, id),
+            Some(Obstacle::Refusal(text)) => return self.reject(session, id, &text),
+            None => {}
         }
         let mut own = [backend];
         if let Err(flow) = self.keep_apart(session, id, request.bytes.len(), &mut own) {
@@ -213,31 +227,15 @@ impl Core {
         is_debugged.then(|| self.reject(session, id, DEBUGGED))
     }
 
-    /// Whether a call on a server of this group has to wait: because it may use keys that are being
-    /// handed over, or because the proxy does not know its script yet.
-    pub(crate) fn script_must_wait(&mut self, group: u32, call: ScriptCall<'_>) -> bool {
-        let ScriptCall { id, request, .. } = call;
-        if self.routes.topology.rules.script_keys == ScriptKeys::Off {
-            return false;
-        }
-        if matches!(id, ids::FCALL | ids::FCALL_RO) {
-            return self.function_must_wait(group, call);
-        }
-        let is_by_digest = matches!(id, ids::EVALSHA | ids::EVALSHA_RO);
-        if is_by_digest && !self.scripts.is_complete && !self.scripts.has(request.arg(1)) {
-            return true;
-        }
-        if self.holds_unchecked(call)
-            && self.called_script(id, request).is_some_and(|it| self.is_unchecked(call, it))
-        {
-            return true;
-        }
-        self.script_keys() != ScriptKeys::Off
-            && self.gives_keys(group)
-            && self.called_script(id, request).is_some_and(|it| self.gets_checks(call, it))
+    /// A call in a database. Its script is remembered.
+    pub(crate) fn script_call<'a>(&mut self, call: Call<'a>, database: u16) -> ScriptCall<'a> {
+        let Call { session, id, request } = call;
+        let is_function = matches!(id, ids::FCALL | ids::FCALL_RO);
+        let digest = if is_function { None } else { self.called_script(id, request) };
+        ScriptCall { session, id, request, database, digest }
     }
 
-    /// Makes a session wait after [`Core::script_must_wait`].
+    /// Makes a session wait for the end of an [`Obstacle::Passing`].
     pub(crate) fn wait_for_script(&mut self, session: SessionId, id: CommandId) -> Flow {
         self.no_route(session, id, 0, NoRoute::Parked)
     }
@@ -267,7 +265,7 @@ impl Core {
         company: Company,
     ) -> Option<Replacement> {
         let ScriptCall { id, request, .. } = call;
-        let digest = self.called_script(id, request)?;
+        let digest = call.digest?;
         let with =
             |name, script: &[u8], more: &[Vec<u8>]| replaced(request, [name, script], 0, more);
         let is_by_digest = matches!(id, ids::EVALSHA | ids::EVALSHA_RO);
@@ -304,7 +302,7 @@ impl Core {
         take: impl Fn(&Request<'_>) -> T,
     ) -> Option<T> {
         let source = &self.backends[backend];
-        let in_one_piece = source.sent_bytes(entry.offset()).and_then(|it| with_request(it, &take));
+        let in_one_piece = source.piece_from(entry.offset()).and_then(|it| with_request(it, &take));
         in_one_piece.or_else(|| with_request(&source.bytes_from(entry.offset()), &take))
     }
 

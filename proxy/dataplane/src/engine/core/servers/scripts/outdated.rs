@@ -19,6 +19,13 @@ pub(crate) fn checks_differ(earlier: &Topology, later: &Topology) -> bool {
             || slots.any(|(then, now)| then.state != now.state))
 }
 
+impl Backend {
+    /// Whether a script may be in flight. It can use other keys than it declares.
+    pub(crate) fn may_run_script(&self) -> bool {
+        self.multi.promised || self.in_flight.iter().any(|entry| runs_script(entry.command))
+    }
+}
+
 impl Core {
     /// Precedes the change to `next`. If that keeps scripts away from more keys, it settles only
     /// when the earlier calls have ended.
@@ -32,9 +39,7 @@ impl Core {
         let is_awaited = |target: &Backend| {
             let copies = next.copies.get(&target.group);
             let has_other_copies = copies.is_some() && copies != now.copies.get(&target.group);
-            (begins_to_collect || has_other_copies)
-                && (target.multi.promised
-                    || target.in_flight.iter().any(|entry| runs_script(entry.command)))
+            (begins_to_collect || has_other_copies) && target.may_run_script()
         };
         let awaited = self.backends.iter().filter(|(_, target)| is_awaited(target));
         self.await_answers(awaited.map(|(backend, _)| backend).collect(), now.epoch, None);
