@@ -980,6 +980,11 @@ table! { (Severity, Effect, Remedy);
          {count}). Send a proxy FUNCTION LOAD REPLACE with the right code, or FUNCTION DELETE if it is not needed"
         "函数库 {library} 在组 {group} 和组 {other} 中不一致（不一致的函数库：{count} 个）。请向代理发送带有正确代码的 \
          FUNCTION LOAD REPLACE；若不再需要它，请发送 FUNCTION DELETE";
+    FunctionsAwaitChecks { group, reason } Note Errors None
+        "the functions of group {group} have not got the checks of script_keys yet: {reason}. The leader keeps trying. \
+         Until it succeeds, they are refused if several groups have slots. A full server needs some free memory for it"
+        "组 {group} 的函数尚未获得 script_keys 的检查：{reason}。领导者会继续尝试。\
+         在成功之前，若有多个组拥有槽位，这些函数会被拒绝。已满的服务器需要少量空闲内存";
     ScriptListsUntagged { client, key, database, advice } Note None ListPlacement
         "a script of {client} lists the keys \"{key}\" of database {database}. It misses those that their own hash \
          tags put on other servers. If there are such keys: {advice}"

@@ -10,6 +10,7 @@ use pb::placement_change::Phase;
 use prost::Message as _;
 
 use crate::actions::has_copies;
+use crate::compatibility::Compatibility;
 use crate::placement_rules::groups_with_slots;
 use crate::refusal::Refusal;
 use crate::settings::{self, Setting};
@@ -36,6 +37,13 @@ pub(crate) fn in_force(data: &pb::State) -> pb::ScriptKeys {
         "report" => pb::ScriptKeys::Report,
         _ => pb::ScriptKeys::Off,
     }
+}
+
+/// Whether code without checks is refused once several groups have slots.
+#[must_use]
+pub fn refuses_unchecked_code(data: &pb::State) -> bool {
+    settings::text(data, Setting::ScriptKeys) == "refuse"
+        && Compatibility::of(data).refuses_unchecked_code()
 }
 
 /// Whether the checks may let a script use keys of other servers, so that they must keep it away

@@ -19,7 +19,7 @@ pub fn is_refused(reply: &Value) -> bool {
 
 /// Whether code was refused because it cannot be checked.
 pub fn is_unchecked(reply: &Value) -> bool {
-    reply.error().is_some_and(|text| text.contains("cannot check") && text.ends_with(OWN_DATABASE))
+    reply.error().is_some_and(|text| text.contains("cannot check its keys"))
 }
 
 /// The texts of the problems with this code in `status`.
@@ -183,7 +183,7 @@ fn a_new_product_refuses_a_script_that_cannot_be_checked_until_its_advice_is_fol
     }
     for (command, script) in &requests {
         let call = [command, script.as_str(), "1", &own, &far];
-        assert!(is_unchecked(&client.call(&call)), "{command}");
+        assert!(client.call(&call).error().is_some_and(|text| text.ends_with(OWN_DATABASE)));
         client.pipeline(&["MULTI", &format!("INCR {own}")]);
         client.call(&call);
         assert!(is_unchecked(&client.run("EXEC")), "{command}");

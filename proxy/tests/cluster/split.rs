@@ -300,3 +300,33 @@ redis.register_function('get', function(keys) local r = redis return r.call('get
     bed.admin.run("slots rebalance --confirm --wait");
     assert!(runs(&proxy));
 }
+
+#[test]
+fn a_function_that_waits_for_memory_needs_no_rule() {
+    let bed = Bed::without_groups();
+    let [[first, _], [second, _]] = &bed.servers;
+    let library = "#!lua name=plain
+redis.register_function{function_name = 'get', flags = {'no-writes'},
+  callback = function(keys) return redis.call('get', keys[1]) end}";
+    let mut server = first.client();
+    if server.call(&["FUNCTION", "LOAD", library]).error().is_some() {
+        return codis_testbed::not_tested("functions, which need Redis 7.0");
+    }
+    assert_eq!(server.run("SET old 1"), Value::ok());
+    bed.admin.run(&format!("create {} --replicas 0 --confirm", first.address()));
+    bed.admin.run("group create --gid 2");
+    bed.admin.run(&format!("group add --gid 2 --addr {}", second.address()));
+    assert_eq!(server.run("CONFIG SET maxmemory 1"), Value::ok());
+    let proxy = Proxy::start(&bed.proxy_options());
+    let runs = || proxy.client().run("FCALL_RO get 1 old") == Value::bulk("1");
+    eventually("it is reported", || {
+        runs() && codis_state::script_keys::recorded(&bed.state()).count() == 1
+    });
+    eventually("status says why", || problems(&bed, "FunctionsAwaitChecks").contains("OOM"));
+    let plan = bed.admin.run("slots rebalance");
+    assert!(plan.contains("have not got the checks") && !plan.contains("--whole"), "{plan}");
+    assert_eq!(server.run("CONFIG SET maxmemory 0"), Value::ok());
+    eventually("it has them", || problems(&bed, "FunctionsAwaitChecks").is_empty());
+    bed.admin.run("slots rebalance --confirm --wait");
+    eventually("it runs", runs);
+}

@@ -11,6 +11,7 @@ use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::compatibility::Compatibility;
 use codis_state::placement::{self, Advice, Placement, Suggestion};
+use codis_state::script_keys::refuses_unchecked_code;
 use codis_state::settings::{self, Setting};
 use futures_util::future::{join, join_all};
 use tonic::{Request, Status};
@@ -202,13 +203,13 @@ pub(super) async fn left_behind(
     Ok(notes)
 }
 
-/// Names code that nothing keeps away from the copies of a move.
+/// Names code that nothing keeps away from the copies of a move, or that is refused for now.
 pub(super) fn unchecked_code(serving: &Serving, data: &pb::State) -> Option<Problem> {
     let is_unchecked =
         |kind: &CrossSlot| !matches!(kind.doubt(), ScriptDoubt::None | ScriptDoubt::ListsUntagged);
     let cause = match settings::text(data, Setting::ScriptKeys) {
         "off" => "script_keys = off".to_owned(),
-        "refuse" if Compatibility::of(data).refuses_unchecked_code() => return None,
+        _ if refuses_unchecked_code(data) => return serving.libraries.delay(data),
         _ => {
             let kind = seen(serving, data).into_iter().find(is_unchecked)?;
             format!("{} {}", kind.command.to_uppercase(), kind.script)

@@ -96,7 +96,7 @@ async fn of(
                 [problems::of_state(state), of_losses, strays, of_users, shape.problems].concat();
             found.extend(super::shape::unfinished(data, shape.waits));
             found.extend(super::sentinels::too_few(data, &sentinels));
-            found.extend(libraries.differences());
+            found.extend(libraries.problems(data));
             found.extend(risks.open);
             found.extend(status.standby.iter().flat_map(|it| it.problems.clone()));
             (status, rest, found, troubles)

@@ -10,6 +10,7 @@ mod differences;
 mod swap;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use codis_backup::BackupError;
 use codis_backup::capture::{Product, ServerConnection};
 use codis_conventions::library::{self, CHECKED_BYTES_MAX, original};
 use codis_conventions::reserved::ORDER_KEY;
-use codis_problems::Problem;
+use codis_problems::{Problem, problem};
 use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::Node;
@@ -25,7 +26,7 @@ use codis_reconcile::{Operations, Polled};
 use codis_service::backoff::Backoff;
 use codis_state::compatibility::Compatibility;
 use codis_state::pairing;
-use codis_state::script_keys::guards_copies;
+use codis_state::script_keys::{guards_copies, refuses_unchecked_code};
 use codis_state::settings::{self, Setting};
 use codis_state::version::V6;
 use parking_lot::Mutex;
@@ -36,9 +37,10 @@ use tonic::Status;
 use super::link::Links;
 use swap::Library;
 
-/// How often the masters' last polls are compared, and the longest backoff after a failure.
+/// How often the masters' last polls are compared, and the longest backoff after a failure. That is
+/// short, because functions may be refused until an attempt succeeds.
 const INTERVAL: Duration = Duration::from_millis(500);
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// Why a library has not got its checks this time.
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +74,18 @@ struct Examined {
     /// The master's fingerprint before that; `None` if the work has to be repeated.
     fingerprint: Option<Fingerprint>,
     /// The functions that still have no checks, in lower case; `None` if that is unknown.
-    unchecked: Option<BTreeSet<String>>,
+    unchecked: Option<BTreeMap<String, Lack>>,
+    /// Why the work has failed.
+    failure: Option<String>,
+}
+
+/// Why a function has no checks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lack {
+    /// Its library cannot have any.
+    Lasting,
+    /// The attempt to add them has failed, for example on a full server.
+    Passing,
 }
 
 /// See the module's documentation.
@@ -120,9 +133,22 @@ impl Libraries {
         libraries
     }
 
-    /// The libraries that were not the same on all masters when they were last compared.
-    pub(super) fn differences(&self) -> Vec<Problem> {
-        self.differences.lock().clone()
+    /// The libraries that were not the same on all masters when they were last compared, and those
+    /// that wait for checks.
+    pub(super) fn problems(&self, data: &pb::State) -> Vec<Problem> {
+        let differences = self.differences.lock().clone();
+        differences.into_iter().chain(self.delay(data)).collect()
+    }
+
+    /// Names a group that has not taken the checks which its functions need to run.
+    pub(super) fn delay(&self, data: &pb::State) -> Option<Problem> {
+        let examined = self.examined.lock();
+        let mut delayed = examined.iter().filter(|(_, it)| {
+            it.unchecked.iter().flatten().any(|(_, lack)| *lack == Lack::Passing)
+        });
+        let (group, reason) =
+            delayed.find_map(|(group, it)| Some((group, it.failure.as_ref()?)))?;
+        refuses_unchecked_code(data).then(|| problem!(FunctionsAwaitChecks { group, reason }))
     }
 
     /// Whether a proxy's report is of a function that has got its checks since, or is about to.
@@ -130,11 +156,14 @@ impl Libraries {
         self.seems_outdated(report) && !masters(data).is_empty()
     }
 
-    /// Whether it reports a function without checks that the leader has not found so.
+    /// Whether it reports a function without checks that the leader has not found so. One that only
+    /// waits for them needs no rule, but an operator must hear that it has run unchecked.
     fn seems_outdated(&self, report: &CrossSlot) -> bool {
         let name = report.script.to_ascii_lowercase();
-        let has_checks =
-            |group: &Examined| group.unchecked.as_ref().is_some_and(|all| !all.contains(&name));
+        let is_harmless = |lack: &Lack| *lack == Lack::Passing && report.strayed == 0;
+        let has_checks = |group: &Examined| {
+            group.unchecked.as_ref().is_some_and(|all| all.get(&name).is_none_or(is_harmless))
+        };
         report.doubt() == ScriptDoubt::PlainLibrary && self.examined.lock().values().all(has_checks)
     }
 
@@ -150,12 +179,14 @@ impl Libraries {
                     // The same plain code may be loaded again before a poll has seen the checks.
                     Ok(true) => {}
                     Ok(false) => examined.fingerprint = Some(fingerprint),
-                    Err(error) => {
-                        tracing::warn!("cannot add checks to functions of group {group}: {error}");
-                        has_failed = true;
-                    }
+                    Err(error) => examined.failure = Some(error.to_string()),
                 }
-                self.examined.lock().insert(group, examined);
+                let failure = examined.failure.clone();
+                has_failed |= failure.is_some();
+                let last = self.examined.lock().insert(group, examined).and_then(|it| it.failure);
+                if let Some(error) = failure.filter(|failure| last.as_ref() != Some(failure)) {
+                    tracing::warn!("cannot add checks to functions of group {group}: {error}");
+                }
             }
             if !has_failed {
                 backoff.reset();
@@ -203,7 +234,7 @@ impl Libraries {
         &self,
         group: u32,
         guards_copies: bool,
-        unchecked: &mut Option<BTreeSet<String>>,
+        unchecked: &mut Option<BTreeMap<String, Lack>>,
     ) -> Result<bool, LibraryError> {
         let view = self.product.view(true).await?;
         let connect = || ServerConnection::master(&*self.product, &view, group);
@@ -211,13 +242,14 @@ impl Libraries {
         plain.retain(|Library { code, .. }| {
             original(code) == code || guards_copies && !library::guards_copies(code)
         });
-        let (mut left, mut result, mut is_changed) = (BTreeSet::new(), Ok(()), false);
+        let (mut left, mut result, mut is_changed) = (BTreeMap::new(), Ok(()), false);
         for library in plain {
             // A connection is of no use after a failure.
             let added = self.add_checks(group, connect().await?, &library).await;
+            let lack = if added.is_ok() { Lack::Lasting } else { Lack::Passing };
             match added {
                 Ok(true) => is_changed = true,
-                Ok(false) | Err(_) => left.extend(library.functions),
+                Ok(false) | Err(_) => left.extend(library.functions.into_iter().zip(repeat(lack))),
             }
             result = result.and(added.map(drop));
         }

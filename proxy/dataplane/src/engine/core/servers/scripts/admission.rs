@@ -62,18 +62,19 @@ impl Core {
 
 /// The error for a call without checks. A script with an unknown text gets NOSCRIPT instead.
 fn refusal(call: ScriptCall<'_>, doubt: ScriptDoubt) -> Option<String> {
+    let start = "ERR the script has not run, because script_keys=refuse cannot check its keys";
     let why = match doubt {
         ScriptDoubt::HiddenCode => "it uses loadstring, load, getfenv, setfenv or _G",
         ScriptDoubt::TooLarge => "it is too large",
         ScriptDoubt::NotLua => "it is not written in Lua",
+        // Only the leader knows whether a rule is needed.
         ScriptDoubt::PlainLibrary => {
-            "its library was not loaded through a proxy, or uses loadstring, _G or redis as a value"
+            return Some(format!(
+                "{start}: its library has no checks yet, or uses loadstring, _G or redis as a \
+                 value; try again, and if this lasts, see codis-admin status"
+            ));
         }
         ScriptDoubt::None | ScriptDoubt::ListsUntagged | ScriptDoubt::UnknownText => return None,
     };
-    Some(format!(
-        "ERR the script has not run, because script_keys=refuse cannot check its keys: {why}; \
-         change that, or {}",
-        command::advice_for_modules(call.database)
-    ))
+    Some(format!("{start}: {why}; change that, or {}", command::advice_for_modules(call.database)))
 }
