@@ -296,6 +296,10 @@ def upgrades_from_the_last_release() -> None:
         release.upgrade(image="codis:next", lookUpZones=True)
         # Its pods have no hook that hands over, so the writes in flight may fail.
         assert len([it for it in errors if it != DISCONNECTED]) <= 4, errors
+    # A proxy of 0.4 that stops during an election tells nobody of its end.
+    eventually(
+        "all is well", lambda: release.remove_lost_proxies() and not release.status().returncode
+    )
     release.settle()
     eventually("any node or zone may fail", lambda: not fatal_losses(release))
 
