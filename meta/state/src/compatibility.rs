@@ -144,7 +144,7 @@ rows! {
     refuses_unchecked_code: bool = false, since V6 true,
         "a script or function that cannot be checked"
         "`script_keys=refuse` runs it, and `status` warns"
-        "`script_keys=refuse` refuses it, unless one server has its whole database";
+        "`script_keys=refuse` refuses it, or confines it to its database if one server has all of that";
     /// Whether a node of the cluster port ends subscriptions to shard channels that it has lost.
     ends_shard_subscriptions: bool = false, since V6 true,
         "a shard channel whose slot gets another node of the cluster port"

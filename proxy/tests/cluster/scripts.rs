@@ -201,6 +201,55 @@ fn a_new_product_refuses_a_script_that_cannot_be_checked_until_its_advice_is_fol
 }
 
 #[test]
+fn code_that_cannot_be_checked_stays_in_its_whole_database() {
+    let bed = Bed::start(1);
+    bed.admin.run("placement add --db 1 --whole --confirm");
+    bed.admin.run("user set shop on nopass ~* +@all -keys");
+    let hidden = "return loadstring('return redis.call(unpack(ARGV))')()";
+    let library = "#!lua name=plain\nredis.register_function('run', \
+                   function(_, args) local api = redis return api.call(unpack(args)) end)";
+    let mut calls = vec![["EVAL", hidden, "0"]];
+    if bed.proxies[0].client().call(&["FUNCTION", "LOAD", library]).error().is_none() {
+        calls.push(["FCALL", "run", "0"]);
+    }
+    for (user, start) in
+        ["default", "shop"].iter().flat_map(|it| calls.iter().map(move |c| (it, c)))
+    {
+        let mut client = bed.proxies[0].client();
+        eventually("it logs in", || client.call(&["AUTH", user, "any"]).error().is_none());
+        client.pipeline(&["SELECT 1", "SET k 0"]);
+        let call =
+            |words: &'static str| Vec::from_iter(start.iter().copied().chain(words.split(' ')));
+        for words in ["SELECT 0", "MOVE k 0", "COPY k k DB 0", "SWAPDB 0 1", "FLUSHALL"] {
+            assert!(client.call(&call(words)).error().is_some(), "{user}: {words}");
+            client.run("MULTI");
+            client.call(&call(words));
+            assert!(client.run("EXEC").items()[0].error().is_some(), "{user}: {words}");
+        }
+        // Other requests keep their order and their permissions, and so do scripts with checks.
+        let checked =
+            ["EVAL", "return redis.call('copy', KEYS[1], KEYS[2], 'replace')", "2", "k", "l"];
+        let incr = call("INCR k");
+        let pipeline = [&incr[..], &["INCR", "k"], &["COPY", "k", "l", "REPLACE"], &incr, &checked];
+        pipeline.iter().for_each(|words| client.send(encode(words)));
+        assert_eq!([(); 5].map(|()| client.read().integer()), [1, 2, 1, 3, 1], "{user}");
+        client.pipeline(&["MULTI", "COPY k l REPLACE"]);
+        client.call(&incr);
+        assert_eq!(client.run("EXEC").items(), [Value::Integer(1), Value::Integer(4)], "{user}");
+    }
+    assert_eq!(bed.proxies[0].client().run("DBSIZE").integer(), 0);
+
+    // An upgraded product keeps running such code, so its plans name it.
+    assert!(!bed.admin.run("group drain --gid 2").contains("run without checks"));
+    bed.admin.run("config set compatibility=0.5 --confirm");
+    let mut client = bed.proxies[0].client();
+    client.run("SELECT 1");
+    eventually("it runs", || client.call(&["EVAL", hidden, "0", "SELECT", "1"]).error().is_none());
+    eventually("it is named", || bed.admin.run("group drain --gid 2").contains("without checks"));
+    assert_eq!(problems(&bed, "RequestsRefused") + &problems(&bed, "ScriptUnchecked"), "");
+}
+
+#[test]
 fn checks_cost_a_server_few_bytes_and_no_eval_fails_after_a_flush() {
     let bed = Bed::start(1);
     let (mut client, mut server) = (bed.proxies[0].client(), bed.servers[0][0].client());

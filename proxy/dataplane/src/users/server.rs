@@ -20,6 +20,9 @@ const CALLS: [&str; 6] = ["+eval", "+evalsha", "+eval_ro", "+evalsha_ro", "+fcal
 /// patterns.
 const NEVER: [&str; 3] = ["-flushall", "-flushdb", "-swapdb"];
 
+/// The other commands with which a script can use another database.
+const BEYOND_DATABASE: [&str; 3] = ["-select", "-move", "-copy"];
+
 /// A user on a server, with the permissions of a proxy's user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerUser {
@@ -84,26 +87,27 @@ impl Permissions {
     }
 
     /// These permissions as a selector. A server that refuses it only allows less.
-    fn selector_at_servers(&self) -> Rules {
+    fn selector_at_servers(&self, never: &[&str]) -> Rules {
         let mut words = vec![b"resetchannels".to_vec()];
         words.extend(self.patterns_at_servers());
         let sort = self.reads_all_keys().then_some("%R~*");
-        let commands = self.commands.rules().chain(CALLS).chain(NEVER);
+        let commands = self.commands.rules().chain(CALLS).chain(never.iter().copied());
         words.extend(sort.into_iter().chain(commands).map(Vec::from));
         Rules { words: vec![[b"(", &words.join(&b' ')[..], b")"].concat()], needed: false }
     }
 }
 
 impl User {
-    /// The user to create on servers. `product_auth` is the servers' own password.
+    /// The user to create on servers. `product_auth` is the servers' own password. A confined one
+    /// stays in the database of its connection.
     #[must_use]
-    pub fn at_servers(&self, product_auth: &str) -> ServerUser {
+    pub fn at_servers(&self, product_auth: &str, is_confined: bool) -> ServerUser {
+        let never = [&NEVER[..], if is_confined { &BEYOND_DATABASE } else { &[] }].concat();
         let commands = self.permissions.commands.rules().map(|rule| {
             // Servers before Redis 7 cannot forbid a subcommand.
             Rules::one(rule, rule.starts_with('-') && rule.contains('|'))
         });
         let always = ALWAYS.iter().chain(&CALLS).map(|rule| Rules::one(rule, false));
-        let never = NEVER.iter().map(|rule| Rules::one(rule, false));
         let mut words: Vec<Vec<u8>> = vec!["resetchannels".into()];
         words.extend(self.permissions.patterns_at_servers());
         let mut rules = vec![Rules { words, needed: true }];
@@ -112,8 +116,9 @@ impl User {
             // do not require it.
             rules.push(Rules::one("%R~*", false));
         }
-        rules.extend(commands.chain(always).chain(never));
-        rules.extend(self.selectors.iter().map(Permissions::selector_at_servers));
+        rules.extend(commands.chain(always));
+        rules.extend(never.iter().map(|rule| Rules::one(rule, false)));
+        rules.extend(self.selectors.iter().map(|set| set.selector_at_servers(&never)));
         let said: Vec<&[u8]> = rules.iter().flat_map(|one| &one.words).map(Vec::as_slice).collect();
         let kind = digest(&[&[product_auth.as_bytes()], &said[..]].concat());
         let name = format!("codis:{}:{}", self.name, &kind[..16]);

@@ -183,7 +183,7 @@ pub(crate) fn take_users(core: &mut Core) -> bool {
         }
     }
     let (now, password) = (core.users.clone(), core.settings.product_auth.clone());
-    let at_servers = |users: &Users, user: u16| users.get(user).at_servers(&password);
+    let at_servers = |users: &Users, user: u16| users.get(user).at_servers(&password, false);
     core.renew_logins(|user| at_servers(&before, user) != at_servers(&now, user));
     true
 }

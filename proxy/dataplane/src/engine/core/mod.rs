@@ -18,7 +18,7 @@ pub(crate) use connections::backend::{Backend, Body, Role, State};
 pub(crate) use connections::flags::Flags;
 pub(crate) use connections::gather::{Collect, Gather, Replies};
 pub(crate) use connections::in_flight::{InFlight, Kind};
-pub(crate) use connections::lane::Lane;
+pub(crate) use connections::lane::{Lane, Login};
 pub(crate) use connections::session::{Call, Flow, Session, Stall};
 pub(crate) use event::Event;
 pub(crate) use routing::keys::Location;

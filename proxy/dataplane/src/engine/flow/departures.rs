@@ -67,13 +67,17 @@ impl Engine {
     #[cold]
     fn depart(&mut self, session: SessionId) {
         let (core, mut begun) = (&mut self.core, Vec::new());
-        self.transactions
-            .queued_requests(session, |id, request| Claim::add(&mut begun, Some(id), request));
+        self.transactions.queued_requests(session, |id, request| {
+            Claim::add(&mut begun, &mut core.scripts, Some(id), request);
+        });
         // A flush has several steps.
         if matches!(core.sessions[session].last_command, ids::FLUSHALL | ids::FLUSHDB) {
             begun.push(Claim::Everything);
         }
         let writes = core.claim(session, &begun, logins(core, session)).min(WINDOW_MAX) as u32;
+        if begun.contains(&Claim::Everything) {
+            self.fans.claim_purge(core, session);
+        }
         core.note_departure(session);
         self.quotas.on_departure(core, session);
 
@@ -170,10 +174,11 @@ impl Engine {
         if !command::may_write(id) || self.has_begun(session) {
             return None;
         }
-        let mut own = Vec::new();
-        Claim::add(&mut own, Some(id), request);
-        self.transactions
-            .queued_requests(session, |id, request| Claim::add(&mut own, Some(id), request));
+        let (mut own, scripts) = (Vec::new(), &mut self.core.scripts);
+        Claim::add(&mut own, scripts, Some(id), request);
+        self.transactions.queued_requests(session, |id, request| {
+            Claim::add(&mut own, scripts, Some(id), request);
+        });
         if own.is_empty() {
             return None;
         }
@@ -181,8 +186,12 @@ impl Engine {
         let (target, mut groups, mut shared) = (&core.sessions[session], Vec::new(), Vec::new());
         // EXEC has yet to choose between the connections of its user and the ordinary ones.
         let may_change = target.flags.intersects(Flags::CHECKED_USER | Flags::AS_USER);
+        let may_be_confined = own.contains(&Claim::UNKNOWN)
+            && core.refuses_unchecked_code()
+            && (id == ids::EXEC || core.is_whole(target.database));
         let is_apart = id == ids::EXEC
             && (target.watches() || slots.only().is_none() || may_change)
+            || may_be_confined
             || id.command().route == Route::Blocking
             || request.bytes.len() >= APART_BYTES_MIN
             || target.tracked.is_some();
@@ -201,7 +210,7 @@ impl Engine {
         own.extend(core.claims.connections().filter(is_other).map(Claim::Connection));
         groups.sort_unstable();
         groups.dedup();
-        own.extend(groups.into_iter().map(Claim::Group));
+        Claim::add_groups(&mut own, &groups);
         core.await_claims(session, &own)
     }
 }
@@ -209,7 +218,7 @@ impl Engine {
 /// The users as which a session's waiting requests will log in.
 fn logins(core: &Core, session: SessionId) -> Vec<u16> {
     let mut all = Vec::new();
-    core.waiting_requests(session, |id, request, _| {
+    core.sessions[session].waiting_requests(&core.settings.limits, |id, request, _| {
         let credentials = match id {
             Some(ids::AUTH) => acl::credentials(request),
             Some(ids::HELLO) => hello::credentials(request),

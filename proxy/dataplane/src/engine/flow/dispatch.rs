@@ -5,7 +5,7 @@ use crate::command::{self, Local, LookupError, Route, ids};
 use crate::engine::Engine;
 use crate::engine::commands::{acl, local};
 use crate::engine::core::routing::walk::is_walk;
-use crate::engine::core::{Call, Flags, Flow, Location, is_reserved};
+use crate::engine::core::{Call, Flags, Flow, Location, Login, is_reserved};
 use crate::engine::features::modes::{cluster, sentinel};
 use crate::engine::features::pubsub::{self, Form};
 use crate::engine::features::transaction::Later;
@@ -149,7 +149,7 @@ impl Engine {
                 Later::Run(bytes) => {
                     (self.run_queued(session, &bytes) == Flow::Wait).then_some(Later::Run(bytes))
                 }
-                Later::Save(reply) if self.core.send_as_user(session, false).is_some() => {
+                Later::Save(reply) if self.core.change_login(session, Login::Proxy).is_some() => {
                     Some(Later::Save(reply))
                 }
                 Later::Save(reply) => {

@@ -3,6 +3,7 @@
 use super::silence::patient;
 use super::users::{shop, shop_with_rate};
 use super::*;
+use crate::engine::core::Stall;
 use codis_proto::meta::v1 as pb;
 
 /// Makes requests wait, or ends that.
@@ -152,23 +153,92 @@ fn a_write_keeps_its_place_behind_a_login_that_waits() {
     }
 }
 
+const COMPUTES: &str = "EVAL redis.call('set',ARGV[1],1) 1 a k";
+const DECLARES: &str = "EVAL redis.call('set',KEYS[1],1) 1 a";
+
+/// Two writes, and whether they may concern the same data.
+const PAIRS: [(&str, &str, bool); 10] = [
+    (COMPUTES, "SET k new", true),
+    ("SET k old", COMPUTES, true),
+    ("EVAL redis.call('set','k',1) 0", "SET k new", true),
+    ("EVALSHA 0123456789012345678901234567890123456789 1 a", "SET k new", true),
+    ("FCALL name 1 a", "SET k new", true),
+    ("FUNCTION LOAD code", "FUNCTION DELETE name", true),
+    (DECLARES, "SET a new", true),
+    (DECLARES, "SET k new", false),
+    ("SET k old", DECLARES, false),
+    ("SET k old", "EVAL_RO redis.call('get',ARGV[1]) 1 a k", false),
+];
+
+impl Rig {
+    /// Whether this write of a new client waits for one that has left.
+    fn is_ordered(&mut self, request: &str) -> bool {
+        self.next_client();
+        self.runs(&[request]);
+        self.engine.core.sessions[self.session].stall == Stall::Order
+    }
+}
+
 #[test]
-fn scripts_without_keys_and_libraries_are_claimed() {
-    use crate::engine::core::connections::claims::Claim;
-    let claims = |words: &str| {
-        let words = Vec::from_iter(words.split(' ').map(str::as_bytes));
-        let ((bytes, args), mut all) = (crate::resp::encode::request_with_args(&words), Vec::new());
-        let request = crate::resp::Request::new(&bytes, &args);
-        Claim::add(&mut all, crate::command::resolve(&request).ok(), &request);
-        all
-    };
-    for (one, other, meet) in [
-        ("EVAL text 0 k old", "SET k new", true),
-        ("EVALSHA digest 0 k old", "EVAL text 0 k new", true),
-        ("EVAL text 1 l k", "SET k new", false),
-        ("FUNCTION LOAD code", "FUNCTION DELETE name", true),
-    ] {
-        assert_eq!(claims(one).iter().any(|it| claims(other).contains(it)), meet, "{one}");
+fn a_script_that_computes_keys_keeps_its_order_with_all_writes_of_its_user() {
+    for (old, new, waits) in PAIRS {
+        let (mut first, mut second) = (patient(), patient());
+        (first.engine.core.settings.shards, second.engine.core.shard) = (2, 1);
+        second.engine.core.claims.shared = Arc::clone(&first.engine.core.claims.shared);
+        lock(&mut first, true);
+        first.leaves_after(&[old]);
+        second.to(1);
+        assert_eq!(first.is_ordered(new), waits, "{old}, {new}");
+        assert_eq!(second.is_ordered(new), waits, "{old}, {new} on another shard");
+    }
+}
+
+#[test]
+fn it_also_does_so_on_another_shard_until_the_server_answers() {
+    for (old, new) in [(COMPUTES, "SET k new"), ("SET k old", COMPUTES)] {
+        let (mut first, mut second) = (patient(), patient());
+        (first.engine.core.settings.shards, second.engine.core.shard) = (2, 1);
+        second.engine.core.claims.shared = Arc::clone(&first.engine.core.claims.shared);
+        first.leaves_after(&[old]);
+        second.to(1);
+        assert!(second.is_ordered(new), "{old}");
+        first.sets(2);
+        second.sets(3);
+        assert_eq!(second.replies(), "+OK\r\n", "{old}");
+    }
+}
+
+#[test]
+fn all_users_wait_for_the_flush_of_a_node_once_its_client_has_left() {
+    use crate::clients::{Entrance, Port};
+    use crate::peers::{Endpoint, View};
+    let nodes = [1, 2].map(|port| Endpoint { host: "proxy".into(), port });
+    let (node, share) = (Some(nodes[0].clone()), crate::cluster_slots::Share::of(0, 2));
+    let view = Arc::new(View { number: 1, node, nodes: nodes.into(), share, ..View::default() });
+    for begins_later in [false, true] {
+        let (mut first, mut second) = (patient(), patient());
+        (first.engine.core.settings.shards, second.engine.core.shard) = (2, 1);
+        second.engine.core.claims.shared = Arc::clone(&first.engine.core.claims.shared);
+        first.engine.on_view(&view);
+        [&mut first, &mut second].into_iter().for_each(|rig| rig.has_users(&[shop()]));
+        lock(&mut first, begins_later);
+        let entrance = Entrance { port: Port::Cluster, ..Entrance::default() };
+        first.session = first.engine.on_client_enter(9, None, entrance);
+        first.runs(&["FLUSHALL"]);
+        first.engine.on_client_eof(first.session);
+        lock(&mut first, false);
+        first.turn();
+        second.to(1);
+        for rig in [&mut first, &mut second] {
+            rig.next_client();
+            rig.runs(&["AUTH shop any", "SET k new"]);
+        }
+        second.engine.on_client_eof(second.session);
+        let backend = first.backend("a:1", 0);
+        assert_eq!(first.lines(backend), ["INFO keyspace"]);
+        assert_eq!(second.sets(3), [""; 0]);
+        first.says(backend, "$0\r\n\r\n");
+        assert_eq!([first.sets(3), second.sets(3)], [["k new"]; 2]);
     }
 }
 

@@ -137,7 +137,7 @@ fn a_script_after_watch_runs_between_two_logins_under_the_present_rules() {
     let watching = rig.only_dedicated("a:1");
     rig.answer();
     let users = Rig::of_user("+@all -get").engine.core.settings.users.clone();
-    let user = users.get(1).at_servers("");
+    let user = users.get(1).at_servers("", false);
     rig.engine.on_settings(Settings { users, ..rig.engine.core.settings.clone() });
     rig.runs(&["MULTI", SCRIPT, "INCR app:1", "EXEC"]);
     rig.replies();

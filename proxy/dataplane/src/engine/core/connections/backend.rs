@@ -96,6 +96,7 @@ pub(crate) struct Backend {
     pub(crate) protocol: Protocol,
     /// The user whose sessions it serves; see [`Lane::user`].
     pub(crate) user: u16,
+    pub(crate) is_confined: bool,
     /// The server's client id for a dedicated connection.
     pub(crate) client_id: i64,
     /// The request that kills the present connection on its server, if one is known.
@@ -292,6 +293,7 @@ impl Backend {
             is_twin: false,
             protocol: lane.protocol,
             user: lane.user,
+            is_confined: lane.is_confined,
             no_touch: lane.no_touch,
             client_id: 0,
             kill: None,
@@ -458,8 +460,8 @@ impl Backend {
 
     /// The lane of the sessions that share it.
     pub(crate) fn lane(&self) -> Lane {
-        let Self { database, protocol, no_touch, user, .. } = *self;
-        Lane { database, protocol, no_touch, tracker: None, user, heavy_us: 0 }
+        let Self { database, protocol, no_touch, user, is_confined, .. } = *self;
+        Lane { database, protocol, no_touch, tracker: None, user, is_confined, heavy_us: 0 }
     }
 
     /// Clears the state of the lost connection, with its requests in flight.

@@ -4,6 +4,8 @@
 //! client leaves *claims* the keys that it has yet to write. Later writes of the same user to these
 //! keys wait for it. Other keys and other users do not, because the session may wait for long.
 //!
+//! A script that computes keys may write any. So it is ordered against all writes of its user.
+//!
 //! A write that has been sent needs no claim against requests on the same server connection. Those
 //! on others wait for its reply, whatever their keys: the proxy may no longer have its bytes.
 //!
@@ -15,12 +17,10 @@
 
 use super::shared_claims::{ClaimedWrite, Publication, SharedClaims};
 use crate::command::{self, CommandId, ids};
-use crate::engine::core::routing::forward::FIRST_ARGUMENT;
-use crate::engine::core::servers::scripts::with_request;
+use crate::engine::core::servers::scripts::{Scripts, with_request};
 use crate::engine::core::{Backend, Core, Flags, Flow, InFlight, Session, Stall, runs_script};
 use crate::ids::{BackendId, SessionId};
-use crate::resp::request::{Parsed, Progress, parse};
-use crate::resp::{Request, encode, inline};
+use crate::resp::Request;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -32,8 +32,10 @@ const POLL_US: u64 = 1000;
 pub(crate) enum Claim {
     /// The key with this checksum, in any database.
     Key(u32),
-    /// For other shards: the group of a write in flight whose keys are unknown.
-    Group(u32),
+    /// Unknown keys in a group. Every write to that group waits for it.
+    AnyKey(u32),
+    /// Comes with all other claims in a group. Writes of unknown keys wait for it.
+    SomeKey(u32),
     Everything,
     /// The connection of a write in flight. These come last in the order.
     Connection(BackendId),
@@ -43,8 +45,19 @@ impl Claim {
     /// All function libraries count as one key.
     const LIBRARIES: Self = Self::Key(0);
 
+    /// The group of a write that has not been sent. Its keys may move until then.
+    const ANY_GROUP: u32 = u32::MAX;
+
+    /// That of a write that has not been sent, and whose keys are unknown.
+    pub(crate) const UNKNOWN: Self = Self::AnyKey(Self::ANY_GROUP);
+
     /// Adds those of a request. `id` is `None` for a command that the table lacks.
-    pub(crate) fn add(all: &mut Vec<Self>, id: Option<CommandId>, request: &Request<'_>) {
+    pub(crate) fn add(
+        all: &mut Vec<Self>,
+        scripts: &mut Scripts,
+        id: Option<CommandId>,
+        request: &Request<'_>,
+    ) {
         let mut keys = Vec::new();
         match id {
             Some(ids::FLUSHALL | ids::FLUSHDB | ids::SWAPDB) => return all.push(Self::Everything),
@@ -55,18 +68,26 @@ impl Claim {
                 | ids::FUNCTION_RESTORE,
             ) => return all.push(Self::LIBRARIES),
             Some(id) if id == ids::EXEC || !command::may_write(id) => return,
-            // A request whose keys cannot be found does not run.
-            Some(id) => _ = command::keys(id, request, &mut keys),
-            None => {}
+            Some(id) if !runs_script(id) || !scripts.may_compute_keys(id, request) => {
+                // A request whose keys cannot be found does not run.
+                _ = command::keys(id, request, &mut keys);
+            }
+            _ => return all.push(Self::UNKNOWN),
         }
-        // Modules have their key there. For a script without keys, it is the script, and its first
-        // argument counts as a key, as it does for routing.
+        // The name of an index or a channel counts as a key.
         if keys.is_empty() && request.len() > 1 {
             keys.push(1);
-            let has_argument = id.is_some_and(runs_script) && request.len() > FIRST_ARGUMENT;
-            keys.extend(has_argument.then_some(FIRST_ARGUMENT as u32));
         }
         all.extend(keys.iter().map(|at| Self::Key(crc32fast::hash(request.arg(*at as usize)))));
+    }
+
+    /// Adds the claims without names that a write with the claims `own` to these groups waits for.
+    pub(crate) fn add_groups(own: &mut Vec<Self>, groups: &[u32]) {
+        let groups = groups.iter().copied().chain([Self::ANY_GROUP]);
+        if own.contains(&Self::UNKNOWN) {
+            own.extend(groups.clone().map(Self::SomeKey));
+        }
+        own.extend(groups.map(Self::AnyKey));
     }
 }
 
@@ -159,40 +180,6 @@ impl Claims {
 }
 
 impl Core {
-    /// Calls `visit` with each complete request in a session's input, as for [`Claim::add`], and
-    /// with the number of bytes behind it.
-    pub(crate) fn waiting_requests(
-        &self,
-        session: SessionId,
-        mut visit: impl FnMut(Option<CommandId>, &Request<'_>, usize),
-    ) {
-        let (mut rest, mut progress) =
-            (self.sessions[session].waiting_input(), Progress::default());
-        let mut resolve =
-            |request: Request<'_>, behind| visit(command::resolve(&request).ok(), &request, behind);
-        while !rest.is_empty() {
-            let len = match parse(rest, &mut progress, &self.settings.limits) {
-                Parsed::Complete(len) => {
-                    resolve(Request::new(&rest[..len], &progress.args), rest.len() - len);
-                    len
-                }
-                Parsed::Inline(len) => {
-                    let Ok(words) = inline::split(&rest[..len]) else { return };
-                    let words = Vec::from_iter(words.iter().map(Vec::as_slice));
-                    if !words.is_empty() {
-                        let (bytes, args) = encode::request_with_args(&words);
-                        resolve(Request::new(&bytes, &args), rest.len() - len);
-                    }
-                    len
-                }
-                Parsed::Empty(len) => len,
-                Parsed::Incomplete | Parsed::Invalid(_) => return,
-            };
-            rest = &rest[len..];
-            progress.clear();
-        }
-    }
-
     /// Whether anything but replies would be lost if a session ended now.
     pub(crate) fn has_writes_left(&self, session: SessionId) -> bool {
         let target = &self.sessions[session];
@@ -201,7 +188,9 @@ impl Core {
             || self.claims.holders.contains_key(&session)
             || target.elements.left > 0
             || self.resends.has_requests_of(session);
-        self.waiting_requests(session, |id, _, _| writes |= !id.is_some_and(command::is_read_only));
+        target.waiting_requests(&self.settings.limits, |id, _, _| {
+            writes |= !id.is_some_and(command::is_read_only);
+        });
         writes
     }
 
@@ -225,18 +214,23 @@ impl Core {
     /// Shows a session's writes in flight to the other shards. A server takes its connections in
     /// turns, so it may run their later writes first.
     fn publish_sent(&mut self, session: SessionId) {
-        let mut all = Vec::new();
+        let (mut all, mut no_scripts) = (Vec::new(), Scripts::default());
         for (backend, target) in self.backends.iter() {
             let (mut claims, mut last) = (Vec::new(), None);
             for entry in self.writes_in_flight(session, target) {
                 let known = claims.len();
-                let add =
-                    |sent: &Request<'_>| Claim::add(&mut claims, command::resolve(sent).ok(), sent);
+                let add = |sent: &Request<'_>| {
+                    // A script may have been sent with checks, so its own text is unknown.
+                    if let Some(id) = command::resolve(sent).ok().filter(|id| !runs_script(*id)) {
+                        Claim::add(&mut claims, &mut no_scripts, Some(id), sent);
+                    }
+                };
                 target.piece_from(entry.offset()).and_then(|bytes| with_request(bytes, add));
-                claims.extend((claims.len() == known).then_some(Claim::Group(target.group)));
+                claims.extend((claims.len() == known).then_some(Claim::AnyKey(target.group)));
                 last.get_or_insert(entry.offset());
             }
             let Some(last) = last else { continue };
+            claims.push(Claim::SomeKey(target.group));
             let (shared, claims) =
                 (&self.claims.shared, Vec::from_iter(claims.into_iter().map(|it| (it, 0))));
             let publication = shared.publish((self.shard, &[]), shared.take_place(), &claims);
@@ -268,11 +262,12 @@ impl Core {
         }
         let bytes = self.sessions[session].waiting_input().len();
         let (mut all, mut own) = (Vec::from_iter(begun.iter().map(|it| (*it, bytes))), Vec::new());
-        self.waiting_requests(session, |id, request, behind| {
-            Claim::add(&mut own, id, request);
+        self.sessions[session].waiting_requests(&self.settings.limits, |id, request, behind| {
+            Claim::add(&mut own, &mut self.scripts, id, request);
             all.extend(own.drain(..).map(|claim| (claim, behind)));
         });
         let (number, count) = (self.claims.shared.take_place(), all.len());
+        all.extend(all.last().map(|(_, behind)| (Claim::SomeKey(Claim::ANY_GROUP), *behind)));
         all.sort_unstable();
         all.dedup_by_key(|(claim, _)| *claim);
         let is_shared = count > 0 && self.settings.shards > 1;
@@ -281,6 +276,12 @@ impl Core {
         self.place(session, number);
         self.add_holder(session, Holder { number, logins, publication, ..Holder::default() }, all);
         count
+    }
+
+    /// Makes the later writes of all users on all shards wait, until the result is dropped.
+    pub(crate) fn claim_everything(&mut self) -> Publication {
+        self.claims.has_any = true;
+        self.claims.shared.publish_for_all()
     }
 
     fn add_holder(&mut self, session: SessionId, holder: Holder, mut all: Vec<(Claim, usize)>) {
@@ -333,9 +334,12 @@ impl Core {
         };
         match holder {
             Some(holder) => self.claims.holders.get_mut(&holder)?.followers.push(session),
-            None if shared.is_empty() || target.flags.contains(Flags::EOF) => return None,
+            None if shared.is_empty() => return None,
             None => {
-                let write = shared.ahead_of((self.shard, target.user), number, own)?;
+                let write = shared.ahead_of_all(number).or_else(|| {
+                    let is_open = !target.flags.contains(Flags::EOF);
+                    is_open.then(|| shared.ahead_of((self.shard, target.user), number, own))?
+                })?;
                 self.claims.awaited.insert(session, write);
             }
         }

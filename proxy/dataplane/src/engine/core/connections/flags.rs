@@ -42,7 +42,7 @@ bitflags::bitflags! {
         const MONITOR = 1 << 17;
         /// It may be sent to another proxy: it uses the cluster port, or may get MOVING.
         const STEERED = 1 << 18;
-        /// Its requests in flight are on connections that are logged in as its restricted user.
+        /// Its requests in flight are on connections that are logged in as its user.
         const AS_USER = 1 << 19;
         /// Its user has limits.
         const LIMITED = 1 << 20;
@@ -92,6 +92,8 @@ bitflags::bitflags! {
         const DEBUGS = 1 << 41;
         /// Its user has lost the permission for the request in which it is blocked.
         const REVOKED = 1 << 42;
+        /// With `AS_USER`: that user cannot leave its database.
+        const CONFINED = 1 << 43;
     }
 }
 

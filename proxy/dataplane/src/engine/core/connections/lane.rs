@@ -23,9 +23,22 @@ pub(crate) struct Lane {
     /// The user that the server sees: the user's index plus 1, or 0 for the proxy itself. See
     /// [`crate::engine::core::servers::user`].
     pub(crate) user: u16,
+    /// That user cannot leave its database; see [`Login::Confined`].
+    pub(crate) is_confined: bool,
     /// For a [heavy](crate::engine::core::servers::heavy) session, the time before which the twins
     /// that it uses were ready. Otherwise 0.
     pub(crate) heavy_us: u64,
+}
+
+/// As whom a server runs a request.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Login {
+    #[default]
+    Proxy,
+    /// A server user with the rules of the session's user.
+    User,
+    /// The same, without the commands that reach other databases.
+    Confined,
 }
 
 /// A session's row of shortcuts: its start in the table of all shortcuts. A session without
@@ -45,14 +58,29 @@ impl Row {
 impl Lane {
     /// The lane of the proxy's own requests, with replies in RESP2.
     pub(crate) fn own(database: u16) -> Self {
-        let protocol = Protocol::Resp2;
-        Self { database, protocol, no_touch: false, tracker: None, user: 0, heavy_us: 0 }
+        Self {
+            database,
+            protocol: Protocol::Resp2,
+            no_touch: false,
+            tracker: None,
+            user: 0,
+            is_confined: false,
+            heavy_us: 0,
+        }
+    }
+
+    /// The same lane with a login for the user with this index.
+    #[inline]
+    pub(crate) fn with_login(self, login: Login, user: u16) -> Self {
+        let user = if login == Login::Proxy { 0 } else { user + 1 };
+        Self { user, is_confined: login == Login::Confined, ..self }
     }
 
     /// The index of the lane's table among a server's tables of shared connections.
     #[inline]
     pub(crate) fn table(self) -> usize {
-        self.protocol as usize + 2 * usize::from(self.no_touch) + 8 * usize::from(self.user)
+        let login = 2 * usize::from(self.user) + usize::from(self.is_confined);
+        self.protocol as usize + 2 * usize::from(self.no_touch) + 8 * login
     }
 
     /// The index of the table with the twins of those connections.
@@ -70,6 +98,7 @@ impl Lane {
                 no_touch: false,
                 tracker: None,
                 user: 0,
+                is_confined: _,
                 heavy_us: 0,
             } => Row(protocol as u16 * SLOT_COUNT as u16),
             _ => Row::NONE,
@@ -86,7 +115,17 @@ impl Session {
             no_touch: self.flags.contains(Flags::NO_TOUCH),
             tracker: self.tracker(),
             user: if self.flags.contains(Flags::AS_USER) { self.user + 1 } else { 0 },
+            is_confined: self.flags.contains(Flags::CONFINED),
             heavy_us: self.heavy.chosen_us,
+        }
+    }
+
+    /// That of its requests in flight.
+    pub(crate) fn login(&self) -> Login {
+        match self.flags.contains(Flags::AS_USER) {
+            true if self.flags.contains(Flags::CONFINED) => Login::Confined,
+            true => Login::User,
+            false => Login::Proxy,
         }
     }
 

@@ -24,4 +24,5 @@ mod reorder;
 pub(crate) mod session;
 pub(crate) mod shared_claims;
 mod timeouts;
+mod waiting;
 pub(crate) mod written;

@@ -12,6 +12,9 @@ use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
 /// The user of a session that has not logged in.
 const NO_USER: u32 = u32::MAX;
 
+/// The shard of a claim that holds for all shards and users.
+const ALL_SHARDS: usize = usize::MAX;
+
 /// How far a session with claims is.
 #[derive(Debug)]
 struct Progress {
@@ -80,6 +83,19 @@ impl SharedClaims {
         Publication { table: Arc::clone(self), place, claims, progress }
     }
 
+    /// Claims everything, for all shards and users.
+    pub(super) fn publish_for_all(self: &Arc<Self>) -> Publication {
+        self.publish((ALL_SHARDS, &[]), self.take_place(), &[(Claim::Everything, 0)])
+    }
+
+    /// Such a claim before `place`.
+    pub(super) fn ahead_of_all(&self, place: u64) -> Option<ClaimedWrite> {
+        let writes = self.writes.read();
+        let mut earlier = writes.range((Claim::Everything, 0)..(Claim::Everything, place));
+        let found = earlier.find(|(_, it)| it.progress.shard == ALL_SHARDS && !it.has_ended());
+        found.map(|(_, write)| write.clone())
+    }
+
     /// A user's write on another shard that must run before one with the claims `own` at `place`.
     pub(super) fn ahead_of(
         &self,
@@ -106,7 +122,7 @@ impl SharedClaims {
 
 /// A session's entries in the table. They end with this value, also if its engine restarts.
 #[derive(Debug)]
-pub(super) struct Publication {
+pub(crate) struct Publication {
     table: Arc<SharedClaims>,
     place: u64,
     claims: Vec<Claim>,

@@ -209,7 +209,9 @@ impl Core {
     ) {
         let ScriptCall { session, id, database, .. } = call;
         // Another server would lack a script that no proxy can load.
-        if self.is_whole(database) && doubt != ScriptDoubt::UnknownText {
+        let is_cured = self.is_whole(database) && doubt != ScriptDoubt::UnknownText;
+        // Unless it is confined, it may select another database. Plans of moves say so.
+        if is_cured && self.refuses_unchecked_code() {
             return;
         }
         let name = call.name();
@@ -221,8 +223,8 @@ impl Core {
         if is_refused || noted.len() < KINDS_MAX && noted.insert((database, script.to_vec())) {
             let kind = self.kind_of(Some(session), (id, database), [None, None]);
             let (script, doubt) = (script.escape_ascii().to_string(), doubt.into());
-            let (refused, strayed) =
-                (is_refused.into(), (!is_refused && !self.routes.has_one_owner).into());
+            let may_stray = !is_refused && !is_cured && !self.routes.has_one_owner;
+            let (refused, strayed) = (is_refused.into(), may_stray.into());
             self.add_kind(CrossSlot { refused, strayed, doubt, script, ..kind });
         }
     }

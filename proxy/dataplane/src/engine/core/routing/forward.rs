@@ -57,7 +57,7 @@ impl Core {
         let replicas_too =
             is_known && !id.is_of_database() && self.may_read_replicas(session, read_only);
         match self.route(slot, lane, replicas_too) {
-            Destination::To(backend) if runs_script(id) => self.send_script(call, backend),
+            Destination::To(backend) if runs_script(id) => self.send_script(call, slot, backend),
             Destination::To(backend) => self.send(call, backend),
             Destination::Nowhere(reason) => self.no_route(session, id, slot, reason),
         }

@@ -6,6 +6,9 @@
 //! sends no request unless the handshake has succeeded. A server closes it when it loses the user,
 //! by a restart or by ACL LOAD, and the next handshake creates the user again.
 //!
+//! Code that [cannot be checked](super::scripts) runs in the same way for any user, as a server user
+//! that is [confined](Login::Confined) to the database.
+//!
 //! A login before each call on an ordinary connection would not be safe: if AUTH failed, the script
 //! behind it would run unrestricted. A transaction can do that, because it runs all or nothing of
 //! what it has queued; see [`LoginRequests`].
@@ -13,7 +16,7 @@
 use crate::command::CommandId;
 use crate::engine::core::connections::backend::Refusal;
 use crate::engine::core::connections::login::PendingLogin;
-use crate::engine::core::{Backend, Core, Event, Flags, Flow, Lane, Role, State};
+use crate::engine::core::{Backend, Core, Event, Flags, Flow, Lane, Login, Role, State};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{encode, read};
 use crate::users::{DEFAULT, User};
@@ -39,7 +42,7 @@ impl Core {
     pub(super) fn become_server_user(&mut self, backend: BackendId) {
         let target = &mut self.backends[backend];
         let user = self.users.get(target.user - 1);
-        let user = user.at_servers(&self.settings.product_auth);
+        let user = user.at_servers(&self.settings.product_auth, target.is_confined);
         target.handshake.login = Some(PendingLogin::begin(user, &mut target.handshake.greeting));
         self.mark_dirty(backend);
     }
@@ -62,15 +65,16 @@ impl Core {
 
     /// Chooses between the connections of the session's user and the ordinary ones for its next
     /// request. A change waits for the earlier replies, so that no request is overtaken.
-    pub(crate) fn send_as_user(&mut self, session: SessionId, as_user: bool) -> Option<Flow> {
-        if self.sessions[session].flags.contains(Flags::AS_USER) == as_user {
+    pub(crate) fn change_login(&mut self, session: SessionId, login: Login) -> Option<Flow> {
+        if self.sessions[session].login() == login {
             return None;
         }
         if let Some(flow) = self.wait_until_quiet(session) {
             return Some(flow);
         }
         let target = &mut self.sessions[session];
-        target.flags.set(Flags::AS_USER, as_user);
+        target.flags.set(Flags::AS_USER, login != Login::Proxy);
+        target.flags.set(Flags::CONFINED, login == Login::Confined);
         target.choose_row();
         None
     }
@@ -82,10 +86,10 @@ impl Core {
         id: CommandId,
         backend: BackendId,
     ) -> Option<Flow> {
-        if !self.is_restricted(session) {
+        let target = &self.backends[backend];
+        if !self.is_restricted(session) && !target.is_confined {
             return None;
         }
-        let target = &self.backends[backend];
         let why = match target.state {
             _ if target.user != self.sessions[session].user + 1 => {
                 "the connection was made for another user"
@@ -103,7 +107,8 @@ impl Core {
             _ => return Some(self.refuse_down(session, id, backend)),
         };
         let (name, address) = (self.user(session).name(), &target.address);
-        let text = format!("ERR scripts of user '{name}' cannot run on {address}: {why}");
+        let which = if target.is_confined { " that script_keys=refuse cannot check" } else { "" };
+        let text = format!("ERR scripts of user '{name}'{which} cannot run on {address}: {why}");
         Some(self.reject(session, id, &text))
     }
 
@@ -112,16 +117,16 @@ impl Core {
         &mut self,
         session: SessionId,
         id: CommandId,
-        server: u16,
+        (server, login): (u16, Login),
     ) -> Option<Flow> {
-        let lane = Lane { user: self.sessions[session].user + 1, ..Lane::own(0) };
+        let lane = Lane::own(0).with_login(login, self.sessions[session].user);
         let backend = self.lane_to(server, lane);
         self.await_login(session, id, backend)
     }
 
-    pub(crate) fn login_requests(&self, session: SessionId) -> LoginRequests {
+    pub(crate) fn login_requests(&self, session: SessionId, login: Login) -> LoginRequests {
         let password = &self.settings.product_auth;
-        let user = self.user(session).at_servers(password);
+        let user = self.user(session).at_servers(password, login == Login::Confined);
         let (name, hash) = (user.name.as_bytes(), user.password_rule());
         let own = Some(&self.settings.config.backend_user[..]).filter(|own| !own.is_empty());
         let own = own.unwrap_or(DEFAULT);
@@ -172,8 +177,15 @@ impl Core {
 
     /// Whether a connection is logged in as a lane needs, and can get to the lane's database.
     pub(super) fn has_login_of(&self, backend: &Backend, lane: Lane) -> bool {
-        let may_select = || lane.user == 0 || self.users.get(lane.user - 1).may_select();
-        backend.user == lane.user && (backend.database == lane.database || may_select())
+        let may_select =
+            || lane.user == 0 || !lane.is_confined && self.users.get(lane.user - 1).may_select();
+        (backend.user, backend.is_confined) == (lane.user, lane.is_confined)
+            && (backend.database == lane.database || may_select())
+    }
+
+    /// The login for a session's scripts, unless they have to be confined.
+    pub(crate) fn login_for_scripts(&self, session: SessionId) -> Login {
+        if self.is_restricted(session) { Login::User } else { Login::Proxy }
     }
 
     /// Whether servers have to check the scripts of a session.

@@ -2,13 +2,14 @@
 //!
 //! No server knows the nodes' slots. So the node scans all groups, in the same passes as
 //! [SCAN](super::scan), and deletes its keys page by page. Like any write, it goes on if its client
-//! leaves. Later writes of that user on this proxy wait for its end.
+//! leaves. Nobody then hears of its end, so all later writes on this proxy wait for it.
 
 use super::cursor::{Cursor, Pass};
 use super::scan::{is_in, is_shown, scanned};
 use super::{Fan, FanOuts, Part, Work, answer_now, held_back};
 use crate::cluster_slots::Share;
 use crate::command::{FanOut, ids};
+use crate::engine::core::connections::shared_claims::Publication;
 use crate::engine::core::{Call, Core, Flags, Flow, Lane};
 use crate::engine::features::fanout::group_of;
 use crate::ids::SessionId;
@@ -35,6 +36,8 @@ pub(super) struct Purge {
     databases: BTreeSet<u16>,
     /// Where the next page begins; `None` at the start of a database.
     cursor: Option<Cursor>,
+    /// It exists once the client has left.
+    claim: Option<Publication>,
 }
 
 /// The present question.
@@ -64,7 +67,21 @@ impl FanOuts {
         }
         let is_async = request.len() == 2 && request.arg(1).eq_ignore_ascii_case(b"async");
         let work = Work::Purge(Purge { share, is_async, ..Purge::default() });
-        self.ask_all(core, session, id, work, &[&encode::request(&[b"INFO", b"keyspace"])])
+        let info = encode::request(&[b"INFO", b"keyspace"]);
+        let flow = self.ask_all(core, session, id, work, &[&info]);
+        if core.has_left(session) {
+            self.claim_purge(core, session);
+        }
+        flow
+    }
+
+    /// Makes later writes wait for the flush of a client that has left, if it has one running.
+    pub(crate) fn claim_purge(&mut self, core: &mut Core, session: SessionId) {
+        for (_, fan) in self.fans.iter_mut().filter(|(_, fan)| fan.session == session) {
+            if let Work::Purge(purge) = &mut fan.work {
+                purge.claim.get_or_insert_with(|| core.claim_everything());
+            }
+        }
     }
 
     /// Handles the replies to a step.

@@ -5,14 +5,14 @@ use super::invalidation::without_reserved;
 use super::options::Options;
 use super::{Trackers, Tracking};
 use crate::command::ids;
-use crate::engine::core::{Backend, Core, Kind, Lane, Role, Server, State};
+use crate::engine::core::{Backend, Core, Kind, Login, Role, Server, State};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Protocol;
 
 impl Trackers {
     /// With BCAST, connects the session to every master.
     pub(super) fn open_for_bcast(&self, core: &mut Core, session: SessionId) {
-        let lane = Lane { user: 0, ..core.sessions[session].lane() };
+        let lane = core.sessions[session].lane().with_login(Login::Proxy, 0);
         if lane.tracker.is_none() || !self.tracking(session).is_some_and(Tracking::is_bcast) {
             return;
         }

@@ -7,7 +7,7 @@ use crate::config;
 use crate::engine::core::routing::lending::{self, Plan, Requests};
 use crate::engine::core::routing::split::Joined;
 use crate::engine::core::servers::user::LoginRequests;
-use crate::engine::core::{Call, Collect, Core, Flow, Location, NoRoute, runs_script};
+use crate::engine::core::{Call, Collect, Core, Flow, Location, Login, NoRoute, runs_script};
 use crate::engine::features::transaction::{slots_of, slots_of_queued};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{Request, read, write};
@@ -354,15 +354,6 @@ fn may_lend(core: &Core, session: SessionId, database: u16) -> bool {
     database == core.sessions[session].database
 }
 
-/// Whether a transaction has scripts that must run with the permissions of the session's user.
-pub(super) fn restricts_scripts(
-    core: &Core,
-    session: SessionId,
-    transaction: &Transaction,
-) -> bool {
-    core.is_restricted(session) && transaction.runs_script()
-}
-
 /// Decides which servers run the requests of a transaction. The guard always has a part, which
 /// may be empty. `only` is the server that has all keys, if there is one.
 pub(super) fn divide(
@@ -374,7 +365,7 @@ pub(super) fn divide(
 ) -> Result<Division, Indivisible> {
     let servers = only.or(guard).into_iter().collect();
     let mut division = Division { servers, is_whole: only.is_some(), ..Division::default() };
-    let (is_restricted, mut outcome) = (core.is_restricted(session), Ok(()));
+    let (is_restricted, mut outcome) = (transaction.login != Login::Proxy, Ok(()));
     transaction.each(|item| {
         if let Item::Request(command, request, database) = item
             && outcome.is_ok()

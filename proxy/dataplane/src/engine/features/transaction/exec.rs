@@ -1,14 +1,14 @@
 //! EXEC: the queue is sent as one piece, and the replies come back as one.
 
-use super::scripts::{QueuedScripts, obstacle_to_scripts};
+use super::scripts::{QueuedScripts, admit_scripts};
 use super::{Later, Queued, Replay, Step, Transaction, Transactions};
 use crate::command::{CommandId, ids};
 use crate::config;
 use crate::engine::core::servers::health::{command_of_exec, may_take_long};
 use crate::engine::core::servers::requests::{EXEC, MULTI};
 use crate::engine::core::servers::scripts::Obstacle;
-use crate::engine::core::{Body, Core, Destination, Flags, Flow, Kind, Location, Stall};
-use crate::engine::features::transaction::division::{refuse_queue, restricts_scripts};
+use crate::engine::core::{Body, Core, Destination, Flags, Flow, Kind, Location, Login, Stall};
+use crate::engine::features::transaction::division::refuse_queue;
 use crate::engine::features::transaction::queue::{refusal_of_queue, refuse_queued_sort};
 use crate::engine::features::transaction::{deny, slots_of};
 use crate::ids::{BackendId, SessionId};
@@ -86,7 +86,7 @@ impl Transactions {
         core: &mut Core,
         session: SessionId,
         id: CommandId,
-        transaction: Transaction,
+        mut transaction: Transaction,
     ) -> Flow {
         if let Some(text) = refusal_of_queue(core, &transaction) {
             return self.refuse_exec(core, session, &text);
@@ -109,23 +109,24 @@ impl Transactions {
             None => None,
         };
         if transaction.runs_script() {
-            match obstacle_to_scripts(core, session, &transaction, &slots) {
-                Some(Obstacle::Passing) => {
+            match admit_scripts(core, session, &transaction, &slots) {
+                Ok(login) => transaction.login = login,
+                Err(Obstacle::Passing) => {
                     core.wait_for_script(session, id);
                     return self.offer_exec_again(core, session, transaction);
                 }
-                Some(Obstacle::Refusal(text)) => return self.refuse_exec(core, session, &text),
-                None => {}
+                Err(Obstacle::Refusal(text)) => return self.refuse_exec(core, session, &text),
             }
         }
         let location = core.routes.locate(&slots);
-        let restricts = restricts_scripts(core, session, &transaction);
-        let as_user = restricts
+        let restricts = transaction.login != Login::Proxy;
+        // Its other requests are not confined.
+        let as_user = transaction.login == Login::User
             && watcher.is_none()
             && matches!(location, Location::At(_))
             && transaction.is_sent_unchanged()
             && core.has_same_rights_at_servers(session);
-        if core.send_as_user(session, as_user).is_some() {
+        if core.change_login(session, if as_user { Login::User } else { Login::Proxy }).is_some() {
             return self.offer_exec_again(core, session, transaction);
         }
         if slots.is_empty() {

@@ -37,7 +37,7 @@ use crate::command::{self, CommandId, Local, Route, ids};
 use crate::engine::core::connections::session::Elements;
 use crate::engine::core::routing::forward::FIRST_ARGUMENT;
 use crate::engine::core::routing::walk::Tag;
-use crate::engine::core::{Call, Core, Flags, Flow, Location, runs_script};
+use crate::engine::core::{Call, Core, Flags, Flow, Location, Login, runs_script};
 use crate::engine::features::transaction::parts::leave_parts;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
@@ -86,6 +86,8 @@ struct Transaction {
     parts: Option<Parts>,
     /// The session wants no reply to EXEC.
     silent: bool,
+    /// As whom its scripts run. EXEC finds that out.
+    login: Login,
 }
 
 /// A request that is queued until EXEC.
@@ -166,6 +168,7 @@ impl Transaction {
             requests: 0,
             parts: None,
             silent: false,
+            login: Login::Proxy,
         }
     }
 

@@ -160,7 +160,8 @@ impl Transactions {
             }
         };
         let logins = division.servers_with_logins();
-        match logins.iter().find_map(|server| core.await_server_user(session, id, *server)) {
+        let login = transaction.login;
+        match logins.iter().find_map(|it| core.await_server_user(session, id, (*it, login))) {
             Some(Flow::Wait) => {
                 core.end_loan(session);
                 return self.offer_exec_again(core, session, transaction);
@@ -168,7 +169,7 @@ impl Transactions {
             Some(refused) => return refused,
             None => {}
         }
-        let login = (!logins.is_empty()).then(|| core.login_requests(session));
+        let login = (!logins.is_empty()).then(|| core.login_requests(session, login));
         let (mut shares, runners) = match core.lend_values(session, id, &division.plans) {
             Ok(lent) => shares(core, &transaction, division, lent, login.as_ref()),
             Err(Flow::Wait) => return self.offer_exec_again(core, session, transaction),

@@ -3,7 +3,7 @@
 use super::{Item, Queued, Transaction, runs_anywhere, slots_of_queued};
 use crate::command::CommandId;
 use crate::engine::core::servers::scripts::{Company, Obstacle};
-use crate::engine::core::{Call, Core, runs_script};
+use crate::engine::core::{Call, Core, Login, runs_script};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SlotSet;
 use std::collections::{BTreeSet, VecDeque};
@@ -45,22 +45,22 @@ impl QueuedScripts {
     }
 }
 
-/// The first obstacle to a script of a transaction that concerns these slots.
-pub(super) fn obstacle_to_scripts(
+/// As whom the scripts of a transaction that concerns these slots run, or the first obstacle.
+pub(super) fn admit_scripts(
     core: &mut Core,
     session: SessionId,
     transaction: &Transaction,
     slots: &SlotSet,
-) -> Option<Obstacle> {
+) -> Result<Login, Obstacle> {
     // SCRIPT LOAD runs after the servers have answered, which is too late for calls behind it.
     for queued in &transaction.queue {
         if let Queued::After(bytes) = queued {
             core.remember_if_loaded(bytes);
         }
     }
-    let mut obstacle = None;
+    let mut outcome = Ok(core.login_for_scripts(session));
     transaction.each(|item| match item {
-        Item::Request(id, request, database) if runs_script(id) && obstacle.is_none() => {
+        Item::Request(id, request, database) if runs_script(id) && outcome.is_ok() => {
             let mut own = slots_of_queued(core, database, id, request);
             if runs_anywhere(core, database, id, request) {
                 own.extend(slots);
@@ -69,9 +69,12 @@ pub(super) fn obstacle_to_scripts(
             let groups = own.iter().filter_map(|it| topology.slots[usize::from(it)].state.group());
             let groups: BTreeSet<u32> = groups.map(|group| topology.group(group).id).collect();
             let call = core.script_call(Call { session, id, request }, database);
-            obstacle = groups.into_iter().find_map(|group| core.obstacle_to(group, call));
+            for group in groups {
+                let Ok(so_far) = outcome else { break };
+                outcome = core.admit_script(group, call).map(|login| login.max(so_far));
+            }
         }
         _ => {}
     });
-    obstacle
+    outcome
 }

@@ -3,7 +3,7 @@
 //! That is done only if `script_keys` asks for it and there are several groups, or if the call is
 //! [watched](super::watch).
 
-use super::{ScriptCall, digest, replaced};
+use super::{ScriptCall, Scripts, digest, replaced};
 use crate::command::{CommandId, ids};
 use crate::engine::core::Core;
 use crate::engine::core::routing::forward::FIRST_ARGUMENT;
@@ -157,6 +157,24 @@ impl Checks {
             Some(original) => Some((original, 1)),
             None => Some((digest(original_of_chunk(sent.arg(sent.len() - 2))?)?, 2)),
         }
+    }
+}
+
+impl Scripts {
+    /// Whether a call may use other keys than it declares. The code of functions is not known here.
+    pub(crate) fn may_compute_keys(&mut self, id: CommandId, request: &Request<'_>) -> bool {
+        let script = request.arg(1);
+        let known = match id {
+            ids::EVAL | ids::EVAL_RO => {
+                let own = self.digest_of(script);
+                Some(self.checks.of(own, Some(script)))
+            }
+            ids::EVALSHA | ids::EVALSHA_RO => digest(script)
+                .and_then(|own| Some(self.checks.of(own, self.library.get(&own)?.body.as_deref()))),
+            _ => None,
+        };
+        known
+            .is_none_or(|it| it.analysis.marked.is_some() || it.analysis.doubt != ScriptDoubt::None)
     }
 }
 

@@ -170,19 +170,23 @@ impl Core {
     /// Sends a request that runs a script, if the session may run it on this connection. Whatever
     /// the server needs for that is sent first.
     #[cold]
-    pub(crate) fn send_script(&mut self, call: Call<'_>, backend: BackendId) -> Flow {
+    pub(crate) fn send_script(&mut self, call: Call<'_>, slot: u16, backend: BackendId) -> Flow {
         let Call { session, id, request } = call;
-        if let Some(flow) =
-            self.refuse_debugged(call).or_else(|| self.await_login(session, id, backend))
-        {
+        if let Some(flow) = self.refuse_debugged(call) {
             return flow;
         }
         let database = self.sessions[session].database;
         let script = self.script_call(call, database);
-        match self.obstacle_to(self.backends[backend].group, script) {
-            Some(Obstacle::Passing) => return self.wait_for_script(session, id),
-            Some(Obstacle::Refusal(text)) => return self.reject(session, id, &text),
-            None => {}
+        let login = match self.admit_script(self.backends[backend].group, script) {
+            Ok(login) => login,
+            Err(Obstacle::Passing) => return self.wait_for_script(session, id),
+            Err(Obstacle::Refusal(text)) => return self.reject(session, id, &text),
+        };
+        if login != self.sessions[session].login() {
+            return self.change_login(session, login).unwrap_or_else(|| self.forward(call, slot));
+        }
+        if let Some(flow) = self.await_login(session, id, backend) {
+            return flow;
         }
         let mut own = [backend];
         if let Err(flow) = self.keep_apart(session, id, request.bytes.len(), &mut own) {
