@@ -21,7 +21,7 @@ const CALLS: [&str; 6] = ["+eval", "+evalsha", "+eval_ro", "+evalsha_ro", "+fcal
 const NEVER: [&str; 3] = ["-flushall", "-flushdb", "-swapdb"];
 
 /// The other commands with which a script can use another database.
-const BEYOND_DATABASE: [&str; 3] = ["-select", "-move", "-copy"];
+const BEYOND_DATABASE: [&str; 4] = ["-select", "-move", "-copy", "-migrate"];
 
 /// A user on a server, with the permissions of a proxy's user.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use crate::command::{self, Route, ids};
 use crate::engine::commands::{acl, hello};
 use crate::engine::core::connections::claims::Claim;
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
-use crate::engine::core::{Call, Core, Flags, Flow, Stall};
+use crate::engine::core::{Call, Core, Flags, Flow, Login, Stall, runs_script};
 use crate::engine::{Effect, Engine};
 use crate::ids::{BackendId, SessionId};
 use crate::users::DEFAULT;
@@ -186,12 +186,14 @@ impl Engine {
         let (target, mut groups, mut shared) = (&core.sessions[session], Vec::new(), Vec::new());
         // EXEC has yet to choose between the connections of its user and the ordinary ones.
         let may_change = target.flags.intersects(Flags::CHECKED_USER | Flags::AS_USER);
+        let is_after_confined = runs_script(id) && target.login() == Login::Confined;
         let may_be_confined = own.contains(&Claim::UNKNOWN)
             && core.refuses_unchecked_code()
             && (id == ids::EXEC || core.is_whole(target.database));
         let is_apart = id == ids::EXEC
             && (target.watches() || slots.only().is_none() || may_change)
             || may_be_confined
+            || is_after_confined
             || id.command().route == Route::Blocking
             || request.bytes.len() >= APART_BYTES_MIN
             || target.tracked.is_some();

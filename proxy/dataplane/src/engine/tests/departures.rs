@@ -157,7 +157,7 @@ const COMPUTES: &str = "EVAL redis.call('set',ARGV[1],1) 1 a k";
 const DECLARES: &str = "EVAL redis.call('set',KEYS[1],1) 1 a";
 
 /// Two writes, and whether they may concern the same data.
-const PAIRS: [(&str, &str, bool); 10] = [
+const PAIRS: [(&str, &str, bool); 12] = [
     (COMPUTES, "SET k new", true),
     ("SET k old", COMPUTES, true),
     ("EVAL redis.call('set','k',1) 0", "SET k new", true),
@@ -165,6 +165,8 @@ const PAIRS: [(&str, &str, bool); 10] = [
     ("FCALL name 1 a", "SET k new", true),
     ("FUNCTION LOAD code", "FUNCTION DELETE name", true),
     (DECLARES, "SET a new", true),
+    ("SET a old\nMODULE.COPY a k", "SET k new", true),
+    ("SET a old\nSET k", "SET k new", false),
     (DECLARES, "SET k new", false),
     ("SET k old", DECLARES, false),
     ("SET k old", "EVAL_RO redis.call('get',ARGV[1]) 1 a k", false),
@@ -186,7 +188,7 @@ fn a_script_that_computes_keys_keeps_its_order_with_all_writes_of_its_user() {
         (first.engine.core.settings.shards, second.engine.core.shard) = (2, 1);
         second.engine.core.claims.shared = Arc::clone(&first.engine.core.claims.shared);
         lock(&mut first, true);
-        first.leaves_after(&[old]);
+        first.leaves_after(&Vec::from_iter(old.lines()));
         second.to(1);
         assert_eq!(first.is_ordered(new), waits, "{old}, {new}");
         assert_eq!(second.is_ordered(new), waits, "{old}, {new} on another shard");

@@ -45,7 +45,9 @@ impl ReorderBuffer {
             self.compact(pool);
         }
         let held = Held { start: self.store.len(), len: reply.len() };
-        if let Some(entry) = self.places.get_mut(place) {
+        if place == self.places.len() {
+            self.places.push_back(held);
+        } else if let Some(entry) = self.places.get_mut(place) {
             debug_assert!(entry.start == NOTHING.start, "two replies to one request");
             *entry = held;
         } else {
@@ -78,8 +80,9 @@ impl ReorderBuffer {
     /// The reply to the oldest request, if it has arrived.
     #[inline]
     pub(crate) fn next(&self) -> Option<&[u8]> {
-        let held = self.places.front().filter(|held| held.start != NOTHING.start)?;
-        Some(&self.store[held.start..][..held.len])
+        let held = self.places.front()?;
+        // `NOTHING` is beyond every store.
+        Some(&self.store.get(held.start..)?[..held.len])
     }
 
     /// Moves on to the next request after the oldest one has been answered.

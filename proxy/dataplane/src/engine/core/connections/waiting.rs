@@ -1,21 +1,24 @@
 //! Reads the requests in a session's input without running them.
 
-use crate::command::{self, CommandId};
+use crate::command::{self, CommandId, LookupError};
 use crate::engine::core::Session;
 use crate::resp::request::{Limits, Parsed, Progress, parse};
 use crate::resp::{Request, encode, inline};
 
 impl Session {
-    /// Calls `visit` with each complete request in its input, and with the number of bytes behind
-    /// it. The command is `None` if the table lacks it.
+    /// Calls `visit` with each complete request in its input that may be valid, and with the number
+    /// of bytes behind it. The command is `None` if the table lacks it.
     pub(crate) fn waiting_requests(
         &self,
         limits: &Limits,
         mut visit: impl FnMut(Option<CommandId>, &Request<'_>, usize),
     ) {
         let (mut rest, mut progress) = (self.waiting_input(), Progress::default());
-        let mut resolve =
-            |request: Request<'_>, behind| visit(command::resolve(&request).ok(), &request, behind);
+        let mut resolve = |request: Request<'_>, behind| match command::resolve(&request) {
+            Ok(id) => visit(Some(id), &request, behind),
+            Err(LookupError::UnknownCommand) => visit(None, &request, behind),
+            Err(LookupError::UnknownSubcommand | LookupError::WrongArity(_)) => {}
+        };
         while !rest.is_empty() {
             let len = match parse(rest, &mut progress, limits) {
                 Parsed::Complete(len) => {
