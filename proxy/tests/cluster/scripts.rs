@@ -221,7 +221,8 @@ fn code_that_cannot_be_checked_stays_in_its_whole_database() {
         let call =
             |words: &'static str| Vec::from_iter(start.iter().copied().chain(words.split(' ')));
         for words in ["SELECT 0", "MOVE k 0", "COPY k k DB 0", "SWAPDB 0 1", "FLUSHALL"] {
-            assert!(client.call(&call(words)).error().is_some(), "{user}: {words}");
+            let error = client.call(&call(words)).error().unwrap_or_default();
+            assert!(error.contains("cannot check this code"), "{user}: {words}: {error}");
             client.run("MULTI");
             client.call(&call(words));
             assert!(client.run("EXEC").items()[0].error().is_some(), "{user}: {words}");

@@ -23,7 +23,7 @@ mod watch;
 
 use super::apart::APART_BYTES_MIN;
 use crate::command::{CommandId, ids, is_option};
-use crate::engine::core::{Call, Core, Flags, Flow, InFlight, NoRoute};
+use crate::engine::core::{Call, Core, Flags, Flow, InFlight, Login, NoRoute};
 use crate::engine::effect::Effect;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::{Limits, Parsed, Progress, parse};
@@ -193,6 +193,9 @@ impl Core {
             return flow;
         }
         let [backend] = own;
+        if login == Login::Confined {
+            self.backends[backend].loaded.get_or_insert_default().has_checks = true;
+        }
         let is_alone = self.sessions[session].in_flight() == 0 && self.ends_input(request);
         let company = if is_alone { Company::Alone } else { Company::Pipeline };
         let Some(replacement) = self.prepare_script(backend, script, company) else {

@@ -24,8 +24,14 @@ const BEFORE_LINE: [&[u8]; 2] = [b"user_script:", b"user_function:"];
 /// The error for an unknown function.
 const NO_FUNCTION: &[u8] = b"-ERR Function not found";
 
+/// How servers refuse a command of a script, and what follows that for confined code.
+const NOT_ALLOWED: [&[u8]; 2] = [b"can't run this command", b"has no permissions to run"];
+const CONFINED: &[u8] = b"; script_keys=refuse cannot check this code, so it cannot run SELECT, \
+    MOVE, COPY, MIGRATE, SWAPDB or a flush: send these alone, or in a small script without \
+    loadstring or _G";
+
 impl Backend {
-    /// Whether a script with checks was ever called on it.
+    /// Whether a script with checks, or a confined one, was ever called on it.
     fn has_checks(&self) -> bool {
         self.loaded.as_ref().is_some_and(|loaded| loaded.has_checks)
     }
@@ -127,6 +133,12 @@ impl Core {
             BEFORE_LINE.iter().find_map(|before| name_line_of_call(&mut error, before));
             error.truncate(error.strip_suffix(b".").map_or(error.len(), <[u8]>::len));
             error.extend_from_slice(format!("; {advice}").as_bytes());
+        }
+        if self.backends[backend].is_confined
+            && NOT_ALLOWED.iter().any(|words| find(&error, words).is_some())
+        {
+            error.truncate(error.trim_ascii_end().strip_suffix(b".").unwrap_or(&error).len());
+            error.extend_from_slice(CONFINED);
         }
         error.extend_from_slice(b"\r\n");
         Some(error)
