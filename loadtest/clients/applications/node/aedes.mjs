@@ -38,15 +38,30 @@ for (const room of ["a", "b", "c"]) {
   assert.deepEqual(await message, [`rooms/${id}/${room}`, `hello ${room}`, false]);
 }
 
+// A broker confirms a message before Redis has delivered it. A client that connects meanwhile can
+// get it before its CONNACK, and then hangs.
+const publishToAll = async (topic, text, options) => {
+  const arrivals = [];
+  for (const { broker } of brokers) {
+    await new Promise((subscribed) => {
+      const arrival = new Promise((arrived) =>
+        broker.subscribe(topic, (_, done) => arrived(done()), subscribed));
+      arrivals.push(arrival);
+    });
+  }
+  await ann.publishAsync(topic, text, options);
+  await Promise.all(arrivals);
+};
+
 // What is sent while Bob is away waits for him, at any broker.
 await bob.endAsync();
-await ann.publishAsync(`rooms/${id}/a`, "missed", { qos: 1 });
+await publishToAll(`rooms/${id}/a`, "missed", { qos: 1 });
 const url = `mqtt://127.0.0.1:${brokers[0].server.address().port}`;
 const back = mqtt.connect(url, { clientId: `bob-${id}`, clean: false });
 assert.deepEqual(await next(back), [`rooms/${id}/a`, "missed", false]);
 await back.unsubscribeAsync(`rooms/${id}/+`);
 
-await ann.publishAsync(`state/${id}`, "on", { qos: 1, retain: true });
+await publishToAll(`state/${id}`, "on", { qos: 1, retain: true });
 const late = await connect(1);
 const retained = next(late);
 await late.subscribeAsync(`state/${id}`);

@@ -6,8 +6,8 @@
 //! sends no request unless the handshake has succeeded. A server closes it when it loses the user,
 //! by a restart or by ACL LOAD, and the next handshake creates the user again.
 //!
-//! Code that [cannot be checked](super::scripts) runs in the same way for any user, as a server user
-//! that is [confined](Login::Confined) to the database.
+//! Code that [cannot be checked](super::scripts) runs in the same way for any user, as a server
+//! user that is [confined](Login::Confined) to the database.
 //!
 //! A login before each call on an ordinary connection would not be safe: if AUTH failed, the script
 //! behind it would run unrestricted. A transaction can do that, because it runs all or nothing of
