@@ -155,6 +155,25 @@ fn parts_of_other_servers_run_when_no_watched_key_has_changed() {
 }
 
 #[test]
+fn a_transaction_is_discarded_if_only_the_check_of_its_watched_keys_has_run() {
+    let mut rig = two_servers();
+    rig.runs(&["WATCH k"]);
+    let b = rig.only_dedicated("b:1");
+    rig.says(b, "+OK\r\n");
+    rig.turn();
+    rig.runs(&["MULTI", "SET l 1", "PING", "EXEC"]);
+    rig.replies();
+    let a = rig.only_dedicated("a:1");
+    let refusal = "-EXECABORT Transaction discarded because of: OOM no memory\r\n";
+    for (server, reply) in [(a, QUEUED), (b, "+OK\r\n"), (b, "*0\r\n"), (a, refusal)] {
+        assert!(!rig.lines(server).is_empty());
+        rig.says(server, reply);
+        rig.turn();
+    }
+    assert_eq!(rig.replies(), refusal);
+}
+
+#[test]
 fn a_transaction_that_has_begun_to_run_ends_though_its_client_leaves() {
     let (mut rig, a, b) = guarded();
     rig.engine.on_client_lost(rig.session);

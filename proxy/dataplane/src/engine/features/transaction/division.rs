@@ -175,6 +175,15 @@ pub(super) fn join(
         let worst = answers.iter().position(is_unsure).unwrap_or(0);
         answers.swap_remove(worst)?;
     }
+    // A guard that has only checked the watched keys has changed nothing.
+    let is_refusal = |answer: &Result<_, Vec<u8>>| {
+        answer.as_ref().is_err_and(|error| read::refusal(error).is_some())
+    };
+    if answers.iter().all(|it| is_refusal(it) || it.as_ref().is_ok_and(|all| all.len() == 0))
+        && let Some(refused) = answers.iter().position(is_refusal)
+    {
+        answers.swap_remove(refused)?;
+    }
     let mut next = |part: usize| match &mut answers[part] {
         Ok(elements) => elements.next().unwrap_or_default(),
         // Other parts have run, so the transaction was not discarded.
