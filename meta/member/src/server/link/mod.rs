@@ -387,7 +387,7 @@ impl Links {
         }
         // Before the welcome is made, so that no new member goes unnoticed.
         let known = Arc::clone(&self.node.members().borrow());
-        let (proxy_id, cluster, members) = self.introduce(&outcome).await?;
+        let (proxy_id, (cluster, epoch), members) = self.introduce(&outcome).await?;
         let (out, outbox) = mpsc::channel(OUT_MESSAGES_MAX);
         let peers = self.roster.list().borrow().clone();
         let welcome = codis_proto::link::v1::Welcome { proxy_id, cluster, members, peers };
@@ -397,19 +397,23 @@ impl Links {
         let stream =
             stream::Stream::new(Arc::clone(&self), &register, attendance, inbox, out, stand);
         drop(arriving);
-        tokio::spawn(stream.run(known));
+        tokio::spawn(stream.run(known, epoch));
         Ok(ReceiverStream::new(outbox))
     }
 
-    /// The proxy's number, the id of the group, and the addresses of its members.
-    async fn introduce(&self, outcome: &pb::Outcome) -> Result<(u64, u64, Vec<String>), Status> {
+    /// The proxy's number, the id of the group with its epoch, and the addresses of its members.
+    async fn introduce(
+        &self,
+        outcome: &pb::Outcome,
+    ) -> Result<(u64, (u64, u64), Vec<String>), Status> {
         let proxy_id = match &outcome.result {
             Some(Answer::Accepted(accepted)) => accepted.proxy_id,
             _ => 0,
         };
-        let cluster = self.node.read_stale(|state| state.data().cluster).await?;
+        let group =
+            self.node.read_stale(|state| (state.data().cluster, state.data().epoch)).await?;
         let members = self.node.status().await?.addresses.into_values().collect();
-        Ok((proxy_id, cluster, members))
+        Ok((proxy_id, group, members))
     }
 }
 

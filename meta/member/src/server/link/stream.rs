@@ -8,6 +8,7 @@ use codis_proto::link::v1::{Demand, Done, MemberMessage, ProxyMessage, Verdict, 
 use codis_proto::meta::v1::command::Change;
 use codis_proto::meta::v1::{Flush, ProxyRegister};
 use codis_state::limits::PROTOCOL_OF_ORDERS;
+use codis_state::restore::EPOCHS_SKIPPED;
 use codis_state::version::V5;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -96,9 +97,10 @@ impl Stream {
         }
     }
 
-    /// Runs the stream until it ends. The proxy was told of the `known` members.
-    pub(super) async fn run(mut self, known: Arc<Membership>) {
-        let end = self.serve(&known).await;
+    /// Runs the stream until it ends. The proxy was told of the `known` members, and of the id
+    /// that the group had at the epoch `welcomed`.
+    pub(super) async fn run(mut self, known: Arc<Membership>, welcomed: u64) {
+        let end = self.serve(&known, welcomed).await;
         self.attendance = None;
         self.claim.report(Demand::default());
         let led = matches!(*self.stand.borrow(), Stand::Leads(_));
@@ -117,7 +119,7 @@ impl Stream {
         }
     }
 
-    async fn serve(&mut self, known: &Membership) -> End {
+    async fn serve(&mut self, known: &Membership, welcomed: u64) -> End {
         let links = Arc::clone(&self.links);
         let mut new_member = std::pin::pin!(links.new_member(known));
         let mut feed = self.links.feed.epoch();
@@ -150,6 +152,12 @@ impl Stream {
                     // Slow proxies get no queue. When there is room, the newest change or topology
                     // is sent.
                     Ok(room) => if let Some((epoch, message)) = self.links.feed.after(self.at) {
+                        // The proxy would store this topology with the id from before the restore.
+                        // It notices a later restore by itself.
+                        if self.at.is_none() && epoch.saturating_sub(welcomed) >= EPOCHS_SKIPPED {
+                            let message = "a backup has just been restored: connect again";
+                            return End::With(Status::unavailable(message));
+                        }
                         self.at = Some(epoch);
                         room.send(Ok(message));
                     },
