@@ -5,13 +5,12 @@
 //! request to several servers is on both sides. A proxy ends its hold by itself if the leader is
 //! slow or dies, and the attempt then does not count.
 
+use super::hold::{ANSWER_MAX, Holders, RoundTrips};
 use super::server::ServerConnection;
 use super::{Product, View};
 use crate::{BackupError, Layout, Result, moment};
 use codis_conventions::connection;
 use codis_conventions::info::client_field;
-use codis_proto::link::v1::order::What;
-use codis_proto::link::v1::{HoldWrites, ReleaseWrites};
 use codis_proto::meta::v1 as pb;
 use futures_util::future::{join_all, try_join_all};
 use std::collections::BTreeMap;
@@ -20,8 +19,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
-/// How long writes may be held. The limit doubles after each cut that it was too short for, and
-/// halves after some that it was enough for.
+/// How long writes may be held, besides the time that a proxy's distance takes. The limit doubles
+/// after each cut that it was too short for, and halves after some that it was enough for.
 const HOLD_MIN: Duration = Duration::from_millis(20);
 const HOLD_MAX: Duration = Duration::from_millis(320);
 const CUTS_PER_HALVING: u32 = 20;
@@ -29,9 +28,6 @@ const CUTS_PER_HALVING: u32 = 20;
 /// How long cuts pause after one that has failed with the longest limit. Writes that never finish
 /// in time must not make all others wait.
 const REST: Duration = Duration::from_secs(3);
-
-/// How long proxies and masters may take to answer while no writes are held.
-const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 /// A connection that has been idle for this many seconds had no request during the cut.
 const IDLE_S_MIN: u64 = 2;
@@ -82,6 +78,7 @@ pub fn until_next_cut() -> Duration {
 #[derive(Default)]
 struct Cutter {
     masters: BTreeMap<u32, ServerConnection>,
+    round_trips: RoundTrips,
     /// How often the limit of the hold is doubled, in units of [`CUTS_PER_HALVING`].
     strain: u32,
     rests_until: Option<Instant>,
@@ -107,20 +104,6 @@ pub async fn cut_after(product: &Arc<dyn Product>, due_ms: u64) -> Result<Cut> {
     cut.await.map_err(|error| error.to_string())?
 }
 
-fn release(cut: u64) -> What {
-    What::ReleaseWrites(ReleaseWrites { cut })
-}
-
-/// Gives all proxies an order at once, and waits for all of them.
-async fn order_all(
-    product: &dyn Product,
-    proxies: &BTreeMap<String, u64>,
-    what: What,
-    limit: Duration,
-) -> Vec<Result<()>> {
-    join_all(proxies.keys().map(|token| product.order(token, what.clone(), limit))).await
-}
-
 impl Cutter {
     async fn cut(&mut self, product: &dyn Product) -> Result<Cut> {
         let view = product.view(false).await?;
@@ -133,11 +116,10 @@ impl Cutter {
         // The writes of one server have one order anyway.
         let is_single = self.masters.len() == 1;
         proxies.retain(|_, _| !is_single);
-        let mut answers = order_all(product, &proxies, release(0), ANSWER_MAX).await.into_iter();
-        proxies.retain(|_, _| matches!(answers.next(), Some(Ok(()))));
+        let holders = Holders::reach(product, proxies, &mut self.round_trips).await;
         let cut = loop {
             let is_last = self.limit() == HOLD_MAX;
-            match self.attempt(product, &proxies).await {
+            match self.attempt(&holders).await {
                 Ok(cut) => break cut,
                 Err(error) if is_last => {
                     self.rests_until = Some(Instant::now() + REST);
@@ -150,7 +132,7 @@ impl Cutter {
         self.strain = self.strain.saturating_sub(1);
         if !is_single {
             let masters = self.masters.values_mut();
-            try_join_all(masters.map(|master| refuse_others(master, &proxies))).await?;
+            try_join_all(masters.map(|master| refuse_others(master, &holders))).await?;
         }
         let layout = product.view(true).await?.layout;
         match layout.serves_like(&view.layout) {
@@ -184,17 +166,10 @@ impl Cutter {
         }
     }
 
-    async fn attempt(
-        &mut self,
-        product: &dyn Product,
-        proxies: &BTreeMap<String, u64>,
-    ) -> Result<Cut> {
-        let limit = self.limit();
-        let number = fastrand::u64(1..);
-        let hold = What::HoldWrites(HoldWrites { cut: number, limit_us: limit.as_micros() as u64 });
+    async fn attempt(&mut self, holders: &Holders<'_>) -> Result<Cut> {
+        let (number, limit) = (fastrand::u64(1..), self.limit());
         let read = async {
-            let held = order_all(product, proxies, hold, limit + ANSWER_MAX).await;
-            held.into_iter().collect::<Result<()>>()?;
+            holders.hold(number, limit).await?;
             let unix_ms = moment::now();
             let positions = self.masters.iter_mut().map(|(group, master)| async move {
                 let (id, offset, _) = master.stream().await?;
@@ -204,8 +179,8 @@ impl Cutter {
             Ok(Cut { unix_ms, positions, layout: Layout::default() })
         };
         let cut: Result<Cut> = read.await;
-        let released = order_all(product, proxies, release(number), ANSWER_MAX).await;
-        cut.and_then(|cut| released.into_iter().collect::<Result<()>>().map(|()| cut))
+        let released = holders.release(number).await;
+        cut.and_then(|cut| released.map(|()| cut))
     }
 
     fn limit(&self) -> Duration {
@@ -214,14 +189,14 @@ impl Cutter {
 }
 
 /// Fails if a proxy that did not hold its writes may have used a master.
-async fn refuse_others(master: &mut ServerConnection, held: &BTreeMap<String, u64>) -> Result<()> {
+async fn refuse_others(master: &mut ServerConnection, holders: &Holders<'_>) -> Result<()> {
     let clients = master.call(&["CLIENT", "LIST", "TYPE", "normal"]).await?.into_text();
     let is_idle = |line: &str| {
         client_field(line, "idle").and_then(|it| it.parse::<u64>().ok()) >= Some(IDLE_S_MIN)
     };
     let active = clients.lines().filter(|line| !is_idle(line));
     let mut proxies = active.filter_map(|line| connection::parse(client_field(line, "name")?));
-    match proxies.find(|proxy| held.get(proxy.token) != Some(&proxy.process)) {
+    match proxies.find(|proxy| !holders.includes(proxy.token, proxy.process)) {
         None => Ok(()),
         Some(proxy) => Err(BackupError::Other(format!(
             "a process of proxy {} serves clients, but does not answer the leader: see \

@@ -4,12 +4,14 @@
 //! - A `run` writes one series. It has a `track` for each group, which reads the master's `stream`
 //!   and takes a `snapshot`. Their writes go to the `log`, and `uploads` stores that.
 //! - `takeover` continues the run of another leader. `setback` spaces out snapshots that fail.
-//! - `cut` finds the offsets for a mark. `server` is a connection to a server.
+//! - `cut` finds the offsets for a mark, while the proxies `hold` their writes.
+//! - `server` is a connection to a server.
 //!
 //! A standby is fed from the same cuts, connections and snapshots.
 
 mod cut;
 mod duties;
+mod hold;
 mod log;
 mod retention;
 mod run;

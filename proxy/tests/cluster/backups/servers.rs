@@ -1,9 +1,9 @@
-//! What a backup costs the servers and the metadata group.
+//! What a backup costs the servers, the proxies and the metadata group.
 
 use super::{Folder, caught_up, content, exported, fill, forks, from, noise, write};
 use crate::bed::{Bed, json, key_of};
 use crate::members::leader;
-use codis_testbed::{Redis, eventually, not_applicable};
+use codis_testbed::{Proxy, ProxyOptions, Redis, Relay, eventually, not_applicable};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -121,4 +121,18 @@ fn a_new_schedule_and_a_new_leader_continue_the_log_although_the_backlog_is_smal
     assert_eq!(bed.servers.each_ref().map(|[master, _]| forks(master)), [1, 1]);
     bed.admin.run(&format!("backup verify --from {url}"));
     assert_eq!(exported(&bed.admin, &from(&url)), content(&mut client));
+}
+
+#[test]
+fn a_backup_has_the_writes_of_a_proxy_that_is_far_from_the_leader() {
+    let (bed, store) = (Bed::without_proxies(), Folder::new());
+    let link = Relay::distant(&bed.group.addresses()[0], Duration::from_millis(340));
+    let far = ProxyOptions { members: vec![link.address()], ..bed.proxy_options() };
+    let proxies = [far, bed.proxy_options()].map(|options| Proxy::start(&options));
+    for (proxy, line) in proxies.iter().zip(["MSET a 1 b 2 c 3", "MSET d 4 e 5 f 6"]) {
+        eventually("the proxy serves", || proxy.admin("/healthz").status == 200);
+        write(&mut proxy.client(), &[line]);
+    }
+    bed.admin.run(&format!("backup create --to {} --wait", store.url()));
+    assert_eq!(exported(&bed.admin, &from(&store.url())), content(&mut proxies[1].client()));
 }
