@@ -56,7 +56,7 @@ behaviour: ## Record what the programs of a release say in many situations; RELE
 bench-instructions: ## Compare the engine's instructions per request with bench/instructions.txt
 	@bench/instructions.sh
 
-bench: ## Compare CPU per request with the peers, and update the docs; PART=latency|connections|memory|shards
+bench: ## Compare CPU per request with the peers, and update the docs; PART=latency|stalls|connections|memory|shards
 	@scripts/bench.sh $(PART)
 
 bench-meta: ## Measure the metadata group: latency and rate of changes, 1,000 proxies, 500 groups; five minutes

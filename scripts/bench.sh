@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# `make bench`: bench.sh [shapes|latency|connections|memory|shards]. Compares the proxy with the
-# installed peers. The tables are printed and saved in bench/results/. The default part, the shapes
-# of load, also replaces its tables in docs/performance.md and README.md if Predixy is installed.
-# QUICK=1 only checks that a part works.
+# `make bench`: bench.sh [shapes|latency|stalls|connections|memory|shards]. Compares the proxy with
+# the installed peers. The tables are printed and saved in bench/results/. The default part, the
+# shapes of load, also replaces its tables in docs/performance.md and README.md if Predixy is
+# installed. QUICK=1 only checks that a part works.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -35,14 +35,16 @@ update_docs() {
         $1 == "| CPU per request, µs" { inside = 1; print; getline; print; next }
         !/^[|]/ { inside = 0 }
         inside && split(rows[$1], cell, / [|] /) {
-            split("codis-proxy predixy nutcracker", names, " ")
+            count = split("codis-proxy;deployed;deployed, epoll;predixy;nutcracker", names, ";")
             least = 1
-            for (i = 1; i <= 3; i++) {
+            for (i = 1; i <= count; i++) {
                 cost[i] = cell[column[names[i]]]
                 if (cost[i] + 0 < cost[least] + 0) least = i
             }
             cost[least] = "**" cost[least] "**"
-            $0 = $1 " | " cost[1] " | " cost[2] " | " cost[3] " |"
+            row = $1
+            for (i = 1; i <= count; i++) row = row " | " cost[i]
+            $0 = row " |"
         }
         { print }'
 }
@@ -72,6 +74,10 @@ latency)
     keep_cores_awake
     options=(--plots docs/plots --threads --load-core 1 --rounds "$(size 101 3)")
     ;;
+stalls)
+    keep_cores_awake
+    options=(--rounds "$(size 3 1)" --seconds "$(size 60 3)")
+    ;;
 connections)
     keep_cores_awake
     options=(--rounds "$(size 5 1)")
@@ -79,7 +85,7 @@ connections)
 memory) options=() ;;
 shards) options=(--rounds "$(size 21 1)") ;;
 *)
-    echo "error: there is no part '$part', only shapes, latency, connections, memory and shards" >&2
+    echo "error: the parts are shapes, latency, stalls, connections, memory and shards" >&2
     exit 2
     ;;
 esac

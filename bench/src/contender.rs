@@ -3,7 +3,8 @@
 use crate::adapter::{Adapter, SLOTS_FILE};
 use clap::Args;
 use codis_testbed::{
-    Client, CpuTime, Host, Process, Proxy, ProxyOptions, Redis, eventually, free_port, slots_over,
+    Client, CpuTime, Host, Process, Proxy, ProxyOptions, Redis, encode, eventually, free_port,
+    slots_over,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use tempfile::TempDir;
 pub const CODIS: &str = "codis-proxy";
 /// The name for codis-proxy without io_uring.
 pub const EPOLL: &str = "codis-proxy, epoll";
+/// The line of its configuration for that.
+pub const EPOLL_SETTING: &str = "io = \"epoll\"";
 /// The name for a direct connection in tables.
 pub const DIRECT: &str = "direct";
 
@@ -79,7 +82,7 @@ impl Kind {
 pub struct Proxies {
     /// Path of codis-proxy
     #[arg(long, default_value = "target/release/codis-proxy")]
-    proxy: PathBuf,
+    pub proxy: PathBuf,
     /// Folder with the peers' adapters
     #[arg(long, default_value = "bench/peers")]
     peers: PathBuf,
@@ -136,6 +139,8 @@ pub struct Contender {
     pub name: String,
     /// `host:port`.
     pub address: String,
+    /// The user and the password of its clients, if they log in.
+    pub(crate) login: Option<[&'static str; 2]>,
     running: Running,
 }
 
@@ -147,6 +152,20 @@ enum Running {
 }
 
 impl Contender {
+    pub(crate) fn of_codis(
+        name: &str,
+        (address, proxy): (String, Proxy),
+        login: Option<[&'static str; 2]>,
+    ) -> Self {
+        Self { name: name.to_owned(), address, login, running: Running::Codis(Box::new(proxy)) }
+    }
+
+    /// The request with which its clients log in, if they do.
+    #[must_use]
+    pub fn auth(&self) -> Option<Vec<u8>> {
+        self.login.map(|[user, password]| encode(&["AUTH", user, password]))
+    }
+
     /// The proxy's process; `None` for a direct connection.
     #[must_use]
     pub fn process(&self) -> Option<&Process> {
@@ -187,23 +206,22 @@ pub fn start(kind: &Kind, backends: &[Redis], pinning: Pinning) -> Contender {
 #[must_use]
 pub fn start_in(kind: &Kind, backends: &[Redis], setup: &Setup<'_>) -> Contender {
     let addresses: Vec<String> = backends.iter().map(Redis::address).collect();
+    let codis = |program: &Path, config: &str| {
+        let options = ProxyOptions::over(program, &addresses).set(config);
+        Contender::of_codis(kind.name(), start_codis(options, setup), None)
+    };
     let (address, running) = match kind {
+        Kind::Codis(program) => return codis(program, ""),
+        Kind::Epoll(program) => return codis(program, EPOLL_SETTING),
         Kind::Direct => (backends[0].address(), Running::Direct),
-        Kind::Codis(program) => start_codis(program, &addresses, setup, ""),
-        Kind::Epoll(program) => start_codis(program, &addresses, setup, "io = \"epoll\""),
         Kind::Peer(adapter) => start_peer(adapter, &addresses, setup),
     };
-    Contender { name: kind.name().to_owned(), address, running }
+    Contender { name: kind.name().to_owned(), address, login: None, running }
 }
 
-fn start_codis(
-    program: &Path,
-    backends: &[String],
-    setup: &Setup<'_>,
-    config: &str,
-) -> (String, Running) {
-    let mut options =
-        ProxyOptions::over(program, backends).set("proxy_max_clients = 20000").set(config);
+/// Returns the address for clients, and the proxy.
+pub(crate) fn start_codis(options: ProxyOptions, setup: &Setup<'_>) -> (String, Proxy) {
+    let mut options = options.set("proxy_max_clients = 20000");
     (options.ncpu, options.core) = (setup.pinning.threads, setup.pinning.core);
     options.site.host.clone_from(&setup.host);
     let tls = setup.certificates.map(|folder| (folder, format!("{}:{}", setup.ip(), free_port())));
@@ -215,7 +233,7 @@ fn start_codis(
         ));
     }
     let proxy = Proxy::start(&options);
-    (tls.map_or_else(|| proxy.address(), |(_, address)| address), Running::Codis(Box::new(proxy)))
+    (tls.map_or_else(|| proxy.address(), |(_, address)| address), proxy)
 }
 
 fn start_peer(adapter: &Adapter, backends: &[String], setup: &Setup<'_>) -> (String, Running) {

@@ -8,16 +8,21 @@
 
 mod adapter;
 mod contender;
+mod deployed;
 mod load;
 mod machine;
+mod mixed;
 mod programs;
 mod rush;
 
 pub use adapter::{Adapter, adapters};
 pub use contender::{
-    CODIS, Contender, DIRECT, EPOLL, Kind, Pinning, Proxies, Setup, contenders, start, start_in,
+    CODIS, Contender, DIRECT, EPOLL, EPOLL_SETTING, Kind, Pinning, Proxies, Setup, contenders,
+    start, start_in,
 };
+pub use deployed::Deployed;
 pub use load::{Bench, Sample, median, median_of};
 pub use machine::describe as describe_machine;
+pub use mixed::Mixed;
 pub use programs::Programs;
 pub use rush::Rush;

@@ -77,6 +77,9 @@ impl Bench<'_> {
         for (flag, number) in numbers {
             command.args([flag, &number.to_string()]);
         }
+        if let Some([user, password]) = contender.login {
+            command.args(["--user", user, "-a", password]);
+        }
         match command.arg("--csv").args(self.args).output() {
             Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into(),
             Ok(output) => String::from_utf8_lossy(&output.stderr).into(),

@@ -4,11 +4,9 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 use clap::Parser;
-use codis_bench::{Contender, DIRECT, Kind, Pinning, Proxies, describe_machine, start};
+use codis_bench::{Contender, DIRECT, Kind, Mixed, Pinning, Proxies, describe_machine, start};
+use codis_loadtest::run::Outcome;
 use codis_loadtest::run::report::{Series, plot_latencies};
-use codis_loadtest::run::{
-    Mix, Outcome, Plan, Second, Share, Target, ValueSizes, Values, Watch, run,
-};
 use codis_testbed::Redis;
 use hdrhistogram::Histogram;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -40,11 +38,6 @@ struct Options {
     #[arg(long)]
     plots: Option<PathBuf>,
 }
-
-const CLIENTS: usize = 50;
-const MIX: &str = "get=80,set=20";
-const VALUE_BYTES: usize = 64;
-const KEYS: u64 = 100_000;
 
 /// The measurements of one contender, by round. A stall of the machine affects only a few rounds,
 /// and therefore not the medians.
@@ -88,24 +81,17 @@ impl Rounds {
     }
 }
 
-struct Silent;
-
-impl Watch for Silent {
-    fn begins(&mut self, _: &Plan) {}
-    fn second(&mut self, _: &Second) {}
-    fn ends(&mut self) {}
-}
-
 fn main() -> Result<(), Box<dyn Error>> {
     let options = Options::parse();
     let mut kinds = options.proxies.kinds()?;
     kinds.retain(|kind| !matches!(kind, Kind::Epoll(_)));
     println!("# Latencies in open loops\n\n{}.\n", describe_machine(&kinds));
     println!(
-        "{CLIENTS} clients, {MIX}, values of {VALUE_BYTES} bytes, {KEYS} keys, two Redis servers; \
-         medians of {} rounds of {} s. Latencies count from when a request was due, in \
-         milliseconds.\n",
-        options.rounds, options.seconds
+        "{}, two Redis servers; medians of {} rounds of {} s. Latencies count from when a request \
+         was due, in milliseconds.\n",
+        Mixed::describe(),
+        options.rounds,
+        options.seconds
     );
     let all = sched_getaffinity(None)?;
     for threads in &options.threads {
@@ -253,22 +239,7 @@ fn load(
     duration: Duration,
     rate: Option<f64>,
 ) -> Result<Outcome, Box<dyn Error>> {
-    let shares = MIX.split(',').map(str::parse).collect::<Result<Vec<Share>, _>>()?;
-    let mix = Mix::new(&shares, &[], "key:")?;
-    let target =
-        Target { host: "127.0.0.1".to_owned(), address: contender.address.clone().parse()? };
-    let mut plan = Plan::new(vec![target], mix, Values::new(&ValueSizes::Fixed(VALUE_BYTES), 1));
-    (plan.clients, plan.keys, plan.rate) = (CLIENTS, KEYS, rate);
-    (plan.warmup, plan.duration) = (duration, duration);
-    let outcome = run(plan, &mut Silent)?;
-    let errors = outcome.counts.error_replies() + outcome.counts.lost_connections;
-    if errors > 0 {
-        let told = &outcome.counts.errors;
-        return Err(
-            format!("{}: {errors} errors or lost connections: {told:?}", contender.name).into()
-        );
-    }
-    Ok(outcome)
+    Mixed { warmup: duration, duration, rate }.run(contender)
 }
 
 fn print_table(measured: &[Measured], same: f64) {

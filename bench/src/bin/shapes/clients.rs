@@ -12,8 +12,12 @@ const ANY_KEY: &str = "key:__rand_int__";
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Writes the keys that a shape reads. Each proxy places them in its own way.
-pub(crate) fn fill(shape: &Shape, address: &str) {
-    let mut client = Client::connect(address);
+pub(crate) fn fill(shape: &Shape, contender: &Contender) {
+    let mut client = Client::connect(&contender.address);
+    if let Some(auth) = contender.auth() {
+        client.send(auth);
+        assert_eq!(client.read(), Value::ok());
+    }
     let value = "x".repeat(shape.value_bytes as usize);
     let keys: Vec<String> = (0..shape.keys).map(|key| format!("key:{key:012}")).collect();
     for keys in keys.chunks(16) {
@@ -57,7 +61,12 @@ impl Strict {
     fn connect(contender: &Contender) -> Result<Self, String> {
         let client = Client::try_connect_small(&contender.address).map_err(|it| it.to_string())?;
         client.set_patience(PATIENCE);
-        Ok(Self(client))
+        let mut strict = Self(client);
+        if let Some(auth) = contender.auth() {
+            strict.send(&auth)?;
+            strict.read()?;
+        }
+        Ok(strict)
     }
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), String> {

@@ -11,7 +11,8 @@ mod table;
 
 use clap::{Parser, Subcommand};
 use codis_bench::{
-    CODIS, Contender, Kind, Pinning, Proxies, Setup, describe_machine, median_of, start_in,
+    CODIS, Contender, Deployed, EPOLL_SETTING, Kind, Pinning, Proxies, Setup, describe_machine,
+    median_of, start_in,
 };
 use codis_testbed::{Host, Network, Redis, RedisOptions, Sandbox, need_open_files};
 use list::{SHAPES, Shape};
@@ -22,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
-use table::{Costs, Row};
+use table::{Costs, DEPLOYED, DEPLOYED_EPOLL, Row};
 
 /// Compares codis-proxy with its peers for many shapes of load
 #[derive(Debug, Parser)]
@@ -130,6 +131,7 @@ struct Bed {
     contenders: Vec<Contender>,
     /// The same without TLS, to write the keys.
     plain: Vec<Contender>,
+    _product: Option<Deployed>,
     _servers: Vec<Redis>,
 }
 
@@ -147,13 +149,30 @@ impl Bed {
             core,
             ..RedisOptions::default()
         };
-        let servers: Vec<Redis> =
-            (0..shape.servers).map(|_| Redis::start_with(server.clone())).collect();
+        let start_servers =
+            || Vec::from_iter((0..shape.servers).map(|_| Redis::start_with(server.clone())));
+        let servers = start_servers();
+        // The table has its costs over loopback only.
+        let product =
+            host.is_none().then(|| Deployed::start(&options.proxies.proxy, start_servers()));
         let start_all = |kinds: Vec<Kind>, certificates: Option<&Path>| {
             let pinning = Pinning { threads: 1, core };
             let setup = Setup { pinning, host: host.clone(), certificates };
+            let deployed = |kind: &Kind| {
+                let (name, config) = match kind {
+                    Kind::Codis(_) => (DEPLOYED, ""),
+                    Kind::Epoll(_) => (DEPLOYED_EPOLL, EPOLL_SETTING),
+                    Kind::Peer(_) | Kind::Direct => return None,
+                };
+                Some(Deployed::contender(
+                    name,
+                    product.as_ref()?.proxy_options().set(config),
+                    &setup,
+                ))
+            };
             let proxies = kinds.iter().filter(|kind| **kind != Kind::Direct);
-            proxies.map(|kind| start_in(kind, &servers, &setup)).collect::<Vec<_>>()
+            let bare = proxies.map(|kind| start_in(kind, &servers, &setup));
+            bare.chain(kinds.iter().filter_map(deployed)).collect::<Vec<_>>()
         };
         let mut kinds = options.proxies.kinds()?;
         let (contenders, plain) = if shape.is_encrypted {
@@ -163,13 +182,13 @@ impl Bed {
             kinds.extend(forwarder::kinds()?.into_iter().filter(|_| shape.servers <= 2));
             (start_all(kinds, None), Vec::new())
         };
-        Ok(Self { contenders, plain, _servers: servers })
+        Ok(Self { contenders, plain, _product: product, _servers: servers })
     }
 
     /// The contenders take turns in each round, so that a slow phase of the machine affects all.
     fn measure(&self, shape: &Shape, options: &Options) -> Result<Costs, Box<dyn Error>> {
         for writer in if shape.is_encrypted { &self.plain } else { &self.contenders } {
-            clients::fill(shape, &writer.address);
+            clients::fill(shape, writer);
         }
         let (before, mut core) = (sched_getaffinity(None)?, CpuSet::new());
         core.set(options.core);
