@@ -59,9 +59,10 @@ impl Engine {
         let ending = Flags::DEAD | Flags::CLOSING | Flags::EOF | Flags::LEAVING;
         // The name and the key are needed for routing.
         let is_value = target.partial.as_ref()?.args.len() >= 2;
-        let is_plain = (target.flags - Flags::HEAVY - Flags::STEERED).are_ordinary()
+        let is_plain = (target.flags - Flags::HEAVY - Flags::STEERED - Flags::CHECKED_USER)
+            .are_ordinary()
             && !self.modes.has_redirected(session)
-            && !target.flags.intersects(ending | Flags::LIMITED)
+            && !target.flags.intersects(ending)
             && !target.has_state()
             && self.core.claims.is_empty();
         let is_quiet =
@@ -85,6 +86,11 @@ impl Engine {
         let Some((id, slot, tail)) = self.plain_write(session, value, behind) else { return false };
         let core = &mut self.core;
         let bytes = core.sessions[session].waiting_input().len() + value + tail.len();
+        let (user, is_limited) =
+            (core.sessions[session].user, core.sessions[session].flags.contains(Flags::LIMITED));
+        if is_limited && !self.quotas.admits(core, session, bytes) {
+            return false;
+        }
         let Some(backend) = free_connection(core, session, slot, bytes) else { return false };
         let mut unsent = Vec::new();
         core.pool.reserve(&mut unsent, value + tail.len());
@@ -102,6 +108,9 @@ impl Engine {
         target.last_command = id;
         let entry = target.entry(session, id, core.now_us);
         core.push(backend, entry, Body::Copy(b""));
+        if is_limited {
+            self.quotas.charge(core, (session, user), 1, bytes);
+        }
         core.stats.shard.request_bytes_spliced += spliced as u64;
         let target = &mut core.backends[backend];
         target.counters.bytes_out += sent as u64;
@@ -120,8 +129,8 @@ impl Engine {
         true
     }
 
-    /// The command and the slot of a request that only has to be sent to its key's master, and its
-    /// bytes after the value.
+    /// The command and the slot of a permitted request that only has to be sent to its key's
+    /// master, and its bytes after the value.
     fn plain_write<'a>(
         &self,
         session: SessionId,
@@ -150,6 +159,8 @@ impl Engine {
             && id.command().flags.intersects(command::Flags::WRITE)
             && id != ids::MOVE
             && !is_reserved(key)
+            && (!target.flags.contains(Flags::CHECKED_USER)
+                || self.core.users.get(target.user).owns_key(id, key))
             && !self.cache.has_slot(slot)
             && head.len() + value + tail.len() <= limits.request_bytes_max;
         is_plain.then_some((id, slot, tail))

@@ -1,8 +1,10 @@
 //! Large values that are read directly, and cut at every boundary.
 
+use super::users::{shop, shop_with_rate, user};
 use super::*;
 use crate::drive::receive_directly;
 use crate::shard::{Connections, User};
+use codis_proto::meta::v1::UserEdit;
 
 /// Delivers bytes by direct reads. Returns the bytes that were passed to the client, which takes at
 /// most `room` of them at a time.
@@ -139,6 +141,49 @@ fn only_a_plain_write_of_a_quiet_session_is_relayed() {
         rig.sent(backend);
         let all = request(&line.replace('#', &value));
         assert!(relayed(&mut rig, backend, &all, (2000, usize::MAX)).is_empty(), "{line}");
+    }
+}
+
+/// Sends four large writes as a user, each after the reply to the last one. Returns how many were
+/// relayed, how many reached the server at once, and the replies.
+fn large_writes(user: &UserEdit, may_relay: bool) -> (usize, usize, String) {
+    let (mut rig, set) =
+        (Rig::of_shop(user.clone()), request(&format!("SET k {}", numbers(200_000))));
+    let (backend, mut relays, mut runs, mut replies) = (rig.backend("a:1", 0), 0, 0, String::new());
+    rig.to(1_000_000);
+    for _ in 0..4 {
+        let passed =
+            relayed(&mut rig, backend, &set, (2000, if may_relay { usize::MAX } else { 0 }));
+        let all = [&passed[..], &rig.sent(backend)].concat();
+        if !all.is_empty() {
+            assert!(all == set);
+            rig.says(backend, "+OK\r\n");
+        }
+        relays += usize::from(!passed.is_empty());
+        runs += usize::from(!all.is_empty());
+        replies += &rig.replies();
+        rig.engine.audit().expect("healthy");
+    }
+    (relays, runs, replies)
+}
+
+#[test]
+fn rules_and_limits_apply_to_relayed_writes_as_to_copied_ones() {
+    let with_bytes = |rate| UserEdit { bytes_per_second: Some(rate), ..shop() };
+    for (user, expected) in [
+        (user("shop", "on nopass ~k* +@all"), (4, 4)),
+        (user("shop", "on nopass ~other +@all"), (0, 0)),
+        (user("shop", "on nopass %R~k +@all"), (0, 0)),
+        (user("shop", "on nopass %W~k +@all"), (0, 4)),
+        (user("shop", "on nopass ~k +@all -set"), (0, 0)),
+        (shop_with_rate(1_000_000), (4, 4)),
+        (shop_with_rate(2), (2, 2)),
+        (with_bytes(500_000), (2, 2)),
+        (with_bytes(100_000), (0, 0)),
+    ] {
+        let (relays, runs, replies) = large_writes(&user, true);
+        assert_eq!((relays, runs), expected, "{user:?}");
+        assert_eq!(large_writes(&user, false), (0, runs, replies), "{user:?}");
     }
 }
 

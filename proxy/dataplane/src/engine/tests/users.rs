@@ -8,7 +8,7 @@ use codis_proto::meta::v1 as pb;
 
 const SECOND_US: u64 = 1_000_000;
 
-fn user(name: &str, rules: &str) -> pb::UserEdit {
+pub(super) fn user(name: &str, rules: &str) -> pb::UserEdit {
     let rules = rules.split(' ').map(str::to_owned).collect();
     pb::UserEdit { name: name.into(), rules, ..Default::default() }
 }
@@ -33,7 +33,7 @@ fn topology(epoch: u64, master: &str, users: &[pb::UserEdit]) -> Arc<Topology> {
 
 impl Rig {
     /// A session that is logged in as the user `shop`.
-    fn of_shop(shop: pb::UserEdit) -> Self {
+    pub(super) fn of_shop(shop: pb::UserEdit) -> Self {
         let mut rig = Self::new(Settings { shards: 1, ..settings() });
         rig.has_users(&[shop]);
         rig.run("AUTH shop any");

@@ -200,6 +200,15 @@ impl Quotas {
         quota.rates.room(core.now_us)
     }
 
+    /// Whether a request of this size may run now. Unlike [`Self::hold`], it sets nothing aside.
+    pub(crate) fn admits(&mut self, core: &Core, session: SessionId, bytes: usize) -> bool {
+        self.room(core, session) > 0
+            && self
+                .users
+                .get_mut(core.sessions[session].user.into())
+                .is_none_or(|quota| quota.rates.bytes.fill(core.now_us) >= bytes as f64)
+    }
+
     /// Makes a session wait unless a request of this size may run now. Returns whether it waits.
     #[cold]
     pub(crate) fn hold(&mut self, core: &mut Core, session: SessionId, bytes: usize) -> bool {
