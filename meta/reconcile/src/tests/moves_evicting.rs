@@ -14,9 +14,9 @@ fn cache(size: &str) -> Redis {
     server
 }
 
-/// Moves 40,000 keys to a cache, and runs a command there when it has begun to evict. Returns how
+/// Moves 40,000 keys to a cache, and runs commands there when it has begun to evict. Returns how
 /// many keys were copied and evicted, and the target.
-async fn move_to_a_full_cache(command: &str) -> (u64, u64, Redis) {
+async fn move_to_a_full_cache(commands: &[&str]) -> (u64, u64, Redis) {
     let (from, to) = (redis(), cache("3mb"));
     fill(&from, 0, 40_000);
     let meta = meta_of(&[&from], &[&to]).await;
@@ -24,7 +24,7 @@ async fn move_to_a_full_cache(command: &str) -> (u64, u64, Redis) {
     queue(&meta, 0, 1023, 2).await;
     let drive = meta.drive("");
     until("it warns", async || drive.moves().evicting == [to.address()]).await;
-    run_all(&to, &[command]);
+    run_all(&to, commands);
     meta.set("migration_mb_per_second", "0").await;
     at_rest(&meta).await;
     (drive.moves().keys_moved, drive.moves().keys_evicted, to)
@@ -32,7 +32,7 @@ async fn move_to_a_full_cache(command: &str) -> (u64, u64, Redis) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_eviction_of_the_mark_restarts_no_move_and_evicted_keys_are_counted() {
-    let (copied, evicted, to) = move_to_a_full_cache(&format!("DEL {MARK_KEY}")).await;
+    let (copied, evicted, to) = move_to_a_full_cache(&[&format!("DEL {MARK_KEY}")]).await;
     assert_eq!(copied, 40_000);
     // Reserved keys are evicted too, and the cache goes on evicting after the handover.
     let lost = 40_000 - count(&to) as u64;
@@ -42,9 +42,10 @@ async fn the_eviction_of_the_mark_restarts_no_move_and_evicted_keys_are_counted(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "runs in make test-full"]
 async fn a_flush_of_a_target_that_evicts_restarts_the_move() {
-    // Valkey would free the memory later, and refuse copies meanwhile. That restarts a move too.
-    let (copied, ..) = move_to_a_full_cache("FLUSHDB SYNC").await;
-    assert_eq!(copied, 80_000);
+    // A server that has just been flushed may refuse copies for lack of memory. That would restart
+    // the move before it notices the flush.
+    let (copied, _, to) = move_to_a_full_cache(&["CONFIG SET maxmemory 100mb", "FLUSHDB"]).await;
+    assert_eq!((copied, count(&to)), (80_000, 40_000));
 }
 
 #[tokio::test(flavor = "multi_thread")]
