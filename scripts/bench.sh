@@ -32,7 +32,12 @@ update_docs() {
     rewrite README.md '
         NR == FNR && $1 == "| µs" { for (i = 2; i <= NF; i++) column[$i] = i }
         NR == FNR { rows[$1] = $0; next }
-        $1 == "| CPU per request, µs" { inside = 1; print; getline; print; next }
+        $1 == "| CPU per request, µs" {
+            print $1 " | Codis | deployed | deployed, epoll | Predixy | twemproxy |"
+            print "|---|--:|--:|--:|--:|--:|"
+            inside = getline
+            next
+        }
         !/^[|]/ { inside = 0 }
         inside && split(rows[$1], cell, / [|] /) {
             count = split("codis-proxy;deployed;deployed, epoll;predixy;nutcracker", names, ";")
