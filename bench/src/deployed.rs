@@ -21,7 +21,6 @@ pub struct Deployed {
     /// It has no proxies: they belong to the contenders.
     pub cluster: Cluster,
     proxy: PathBuf,
-    _servers: Vec<Redis>,
 }
 
 impl Deployed {
@@ -30,7 +29,7 @@ impl Deployed {
     /// # Panics
     /// It does not start.
     #[must_use]
-    pub fn start(proxy: &Path, servers: Vec<Redis>) -> Self {
+    pub fn start(proxy: &Path, servers: &[Redis]) -> Self {
         let (meta, admin) =
             (proxy.with_file_name("codis-meta"), proxy.with_file_name("codis-admin"));
         let cluster = Programs { meta, proxy: proxy.to_owned(), admin }.cluster(1);
@@ -42,7 +41,7 @@ impl Deployed {
         cluster.admin.run(&format!("user set {user} on {RULES} --password-file {path}"));
         let limit = format!("--requests-per-second {REQUESTS_PER_SECOND_MAX}");
         cluster.admin.run(&format!("user limit {user} {limit}"));
-        Self { cluster, proxy: proxy.to_owned(), _servers: servers }
+        Self { cluster, proxy: proxy.to_owned() }
     }
 
     /// The options of one of its proxies.

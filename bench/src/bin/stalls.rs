@@ -71,11 +71,11 @@ fn is_backed_up(product: &Deployed) -> bool {
 }
 
 fn measure(options: &Options, case: Case) -> Result<Latencies, Box<dyn Error>> {
-    let (servers, store) = (vec![Redis::start(), Redis::start()], tempfile::tempdir()?);
+    let (servers, store) = ([Redis::start(), Redis::start()], tempfile::tempdir()?);
     if case == Case::Direct {
         return load(options, &start(&Kind::Direct, &servers, PINNING));
     }
-    let product = Deployed::start(&options.proxy, servers);
+    let product = Deployed::start(&options.proxy, &servers);
     let setup = Setup { pinning: PINNING, host: None, certificates: None };
     let near = Deployed::contender("the proxy", product.proxy_options(), &setup);
     if case == Case::Product {

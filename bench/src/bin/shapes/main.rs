@@ -149,12 +149,10 @@ impl Bed {
             core,
             ..RedisOptions::default()
         };
-        let start_servers =
-            || Vec::from_iter((0..shape.servers).map(|_| Redis::start_with(server.clone())));
-        let servers = start_servers();
-        // The table has its costs over loopback only.
-        let product =
-            host.is_none().then(|| Deployed::start(&options.proxies.proxy, start_servers()));
+        let servers = Vec::from_iter((0..shape.servers).map(|_| Redis::start_with(server.clone())));
+        // The table has its costs over loopback only. All contenders share its servers, because
+        // the work of a server affects the proxy on the same core.
+        let product = host.is_none().then(|| Deployed::start(&options.proxies.proxy, &servers));
         let start_all = |kinds: Vec<Kind>, certificates: Option<&Path>| {
             let pinning = Pinning { threads: 1, core };
             let setup = Setup { pinning, host: host.clone(), certificates };
@@ -185,7 +183,8 @@ impl Bed {
         Ok(Self { contenders, plain, _product: product, _servers: servers })
     }
 
-    /// The contenders take turns in each round, so that a slow phase of the machine affects all.
+    /// The contenders take turns, so that a slow phase of the machine affects all. Each round has
+    /// another order.
     fn measure(&self, shape: &Shape, options: &Options) -> Result<Costs, Box<dyn Error>> {
         for writer in if shape.is_encrypted { &self.plain } else { &self.contenders } {
             clients::fill(shape, writer);
@@ -194,7 +193,9 @@ impl Bed {
         core.set(options.core);
         sched_setaffinity(None, &core)?;
         let mut samples: Vec<_> = self.contenders.iter().map(|one| (one, Ok(Vec::new()))).collect();
+        let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..options.rounds {
+            random.shuffle(&mut samples);
             for (contender, result) in &mut samples {
                 let Ok(costs) = result else { continue };
                 match clients::run(shape, contender, options.core) {
