@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// How long writes may be held, besides the time that a proxy's distance takes. The limit doubles
 /// after each cut that it was too short for, and halves after some that it was enough for.
@@ -73,6 +73,18 @@ impl Cuts {
 pub fn until_next_cut() -> Duration {
     let now = moment::now() + CUT_LEAD_MS;
     Duration::from_millis(moment::next_second(now + 1) - now)
+}
+
+/// Makes a regular cut, which says whether it has succeeded, and waits until the next one is due.
+///
+/// A cut with a distant proxy can take over a second. The next one then begins at once, because
+/// marks that are two seconds apart leave a gap.
+pub(super) async fn on_schedule(cut: impl Future<Output = bool>) {
+    let due = Instant::now() + until_next_cut();
+    match cut.await {
+        true => sleep_until(due).await,
+        false => sleep(until_next_cut()).await,
+    }
 }
 
 #[derive(Default)]
@@ -199,9 +211,33 @@ async fn refuse_others(master: &mut ServerConnection, holders: &Holders<'_>) -> 
     match proxies.find(|proxy| !holders.includes(proxy.token, proxy.process)) {
         None => Ok(()),
         Some(proxy) => Err(BackupError::Other(format!(
-            "a process of proxy {} serves clients, but does not answer the leader: see \
-             `codis-admin proxy list`",
+            "a process of proxy {} serves clients, but does not answer the leader within \
+             {ANSWER_MAX:?}: see `codis-admin proxy list`, and check its link to the leader",
             proxy.token
         ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The time between the end of a cut that takes `time` and the start of the next.
+    async fn pause_after(time: Duration, succeeds: bool) -> Duration {
+        let began = Instant::now();
+        on_schedule(async {
+            sleep(time).await;
+            succeeds
+        })
+        .await;
+        began.elapsed() - time
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_slow_cut_that_succeeds_is_followed_at_once() {
+        let slow = Duration::from_millis(1200);
+        assert_eq!(pause_after(slow, true).await, Duration::ZERO);
+        assert!(pause_after(slow, false).await > Duration::ZERO);
+        assert!(pause_after(Duration::ZERO, true).await > Duration::ZERO);
     }
 }

@@ -308,12 +308,16 @@ impl Run {
                 sleep(LOOK_EVERY).await;
             }
             self.shared.unless_retired().await;
-            let due_ms = moment::now().saturating_sub(self.lead_ms());
-            let cut = cut::cut_after(&self.shared.product, due_ms).await;
-            self.troubled(OF_CUT, cut.as_ref().err());
-            cut.into_iter().for_each(|cut| self.change_log(|log| log.cut(cut)));
-            sleep(cut::until_next_cut()).await;
+            cut::on_schedule(self.make_mark()).await;
         }
+    }
+
+    /// Returns whether the log has got a cut.
+    async fn make_mark(&self) -> bool {
+        let due_ms = moment::now().saturating_sub(self.lead_ms());
+        let cut = cut::cut_after(&self.shared.product, due_ms).await;
+        self.troubled(OF_CUT, cut.as_ref().err());
+        cut.map(|cut| self.change_log(|log| log.cut(cut))).is_ok()
     }
 
     /// How old a cut of another series may be. A first mark must be after the order for it.
