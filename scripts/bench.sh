@@ -72,7 +72,7 @@ size() {
 
 case $part in
 shapes)
-    options=(--rounds "$(size 5 1)" --percent "$(size 40 2)")
+    options=(--rounds "$(size 5 1)" --percent "$(size 25 2)")
     unshare --map-root-user --net true 2>/dev/null || options+=(--loopback-only)
     ;;
 latency)

@@ -29,7 +29,7 @@ struct Options {
     /// The length of each run, in seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Number of rounds; the table has medians
+    /// Number of rounds; the table has medians, and the longest latency of all
     #[arg(long, default_value_t = 3)]
     rounds: usize,
 }
@@ -70,6 +70,13 @@ fn is_backed_up(product: &Deployed) -> bool {
         && status["lag_ms"].as_u64().is_some_and(|lag| lag < 4000)
 }
 
+/// Whether the store at `url` can restore every second from its first to its last.
+fn has_no_gap(product: &Deployed, url: &str) -> bool {
+    let list = product.cluster.admin.run(&format!("--json backup list --from {url}"));
+    let list: serde_json::Value = serde_json::from_str(&list).expect("it is JSON");
+    list["backups"][0]["ranges"].as_array().is_some_and(|ranges| ranges.len() == 1)
+}
+
 fn measure(options: &Options, case: Case) -> Result<Latencies, Box<dyn Error>> {
     let (servers, store) = ([Redis::start(), Redis::start()], tempfile::tempdir()?);
     if case == Case::Direct {
@@ -90,7 +97,8 @@ fn measure(options: &Options, case: Case) -> Result<Latencies, Box<dyn Error>> {
     product.cluster.admin.run(&format!("backup schedule --to {url} --continuous"));
     converges("the backup has begun", || is_backed_up(&product));
     let latencies = load(options, &near)?;
-    is_backed_up(&product).then_some(latencies).ok_or_else(|| "the backup is behind".into())
+    let is_whole = is_backed_up(&product) && has_no_gap(&product, &url);
+    is_whole.then_some(latencies).ok_or_else(|| "the backup is behind, or has a gap".into())
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -105,13 +113,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let Options { rate, seconds, rounds, .. } = options;
     println!("# Rare stalls\n\n{}.\n", describe_machine(&[]));
-    println!(
-        "{}, {rate} requests/s; medians of {rounds} runs of {seconds} s.\n",
-        Mixed::describe()
-    );
+    println!("{}, {rate} requests/s; {rounds} runs of {seconds} s.\n", Mixed::describe());
     println!("| ms | p50 | p99 | p99.9 | longest |\n|---|--:|--:|--:|--:|");
     for ((_, title), runs) in CASES.iter().zip(&runs) {
-        let cell = |at: usize| format!(" {:.2} |", median_of(runs.iter().map(|run| run[at])));
+        let cell = |at: usize| {
+            let all = runs.iter().map(|run| run[at]);
+            let is_longest = at + 1 == QUANTILES.len();
+            format!(" {:.2} |", if is_longest { all.fold(0.0, f64::max) } else { median_of(all) })
+        };
         println!("| {title} |{}", (0..QUANTILES.len()).map(cell).collect::<String>());
     }
     Ok(())
