@@ -48,15 +48,6 @@ pub(crate) struct Seen {
     pub(crate) session: Weak<Session>,
 }
 
-/// Ends the threads of a context when it is dropped.
-pub(crate) struct Threads<'a>(&'a Context);
-
-impl Drop for Threads<'_> {
-    fn drop(&mut self) {
-        self.0.threads.lock().take().into_iter().for_each(Runtime::shutdown_background);
-    }
-}
-
 pub(crate) fn change(step: Step) -> Change {
     Change::PairingChange(pb::PairingChange { step: Some(step) })
 }
@@ -77,8 +68,8 @@ impl Context {
         Ok(runtime.handle().clone())
     }
 
-    pub(crate) fn stop_threads_on_drop(&self) -> Threads<'_> {
-        Threads(self)
+    pub(crate) fn stop_threads(&self) {
+        self.threads.lock().take().into_iter().for_each(Runtime::shutdown_background);
     }
 
     /// Forgets what was seen in another term or role.

@@ -8,7 +8,8 @@
 //!
 //! `docs/internals/standby.md` has the design, and [`codis_state::pairing`] the phases.
 //!
-//! - `primary` runs on the leader of the primary, and `follower` on that of the standby.
+//! - `role` starts one of two parts: `primary` runs on the leader of the primary, and `follower`
+//!   on that of the standby.
 //! - `peer` calls the other product, and `operator` has the operators' calls.
 //! - `capture` is what both sides leave out of snapshots and streams.
 //! - `report` turns what the leader knows into a status.
@@ -24,6 +25,7 @@ mod operator;
 mod peer;
 mod primary;
 mod report;
+mod role;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,11 +33,10 @@ use std::time::Duration;
 
 use codis_backup::capture::Product;
 use codis_proto::link::v1::Scripts;
-use codis_raft::node::Node;
+use codis_raft::node::{Job, Node};
 use codis_service::tls::{Identity, Reloaded};
-use codis_state::{pairing, scripts};
+use codis_state::scripts;
 use futures_util::future::BoxFuture;
-use tokio::task::JoinSet;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
@@ -91,59 +92,15 @@ pub struct Standby {
 }
 
 impl Standby {
-    /// It is idle until [`Standby::run`] runs.
+    /// It is idle until its [`Standby::job`] is driven.
     #[must_use]
     pub fn new(parts: Parts) -> Self {
         Self { context: Arc::new(Context::new(parts)) }
     }
 
-    /// Does the work of the product's role while the member leads, until it is dropped.
-    pub async fn run(self) {
-        let context = &self.context;
-        let _threads = context.stop_threads_on_drop();
-        let mut standing = context.node.standing();
-        let mut work: Option<((u64, bool), JoinSet<()>)> = None;
-        let mut may_have_journal = true;
-        loop {
-            let (leads, term, is_current) = {
-                let now = standing.borrow_and_update();
-                (now.leads, now.term, now.leader != 0)
-            };
-            let Ok(pairing) = context.node.read_stale(|it| it.data().pairing.clone()).await else {
-                return;
-            };
-            let mut wanted = None;
-            if leads && (pairing.is_some() || work.is_some()) {
-                let Ok(state) = context.read_stale().await else { return };
-                wanted = state.pairing.as_ref().map(|_| (term, pairing::is_standby(&state)));
-            }
-            if let Some((_, mut tasks)) = work.take_if(|(role, _)| Some(*role) != wanted) {
-                tasks.shutdown().await;
-                context.forget();
-                if leads && wanted.is_none() {
-                    tokio::spawn(backlog::restore(Arc::clone(context)));
-                }
-            }
-            if let Some(role @ (_, is_standby)) = wanted.filter(|_| work.is_none()) {
-                let (mut tasks, own) = (JoinSet::new(), Arc::clone(context));
-                match (context.threads(), is_standby) {
-                    (Ok(threads), true) => drop(tasks.spawn_on(follower::run(own), &threads)),
-                    (Ok(_), false) => drop(tasks.spawn(primary::run(own))),
-                    (Err(error), _) => tracing::error!("{error}"),
-                }
-                tasks.spawn(backlog::keep(Arc::clone(context)));
-                may_have_journal |= is_standby;
-                work = Some((role, tasks));
-            }
-            // The holder keeps its journal, because the servers may lack some of it.
-            let is_holder = pairing.is_some_and(|it| it.holder == context.node.id());
-            let follows = wanted.is_some_and(|(_, is_standby)| is_standby);
-            if may_have_journal && is_current && !is_holder && !follows {
-                may_have_journal = !context.remove_journal().await;
-            }
-            if standing.changed().await.is_err() {
-                return;
-            }
-        }
+    /// The leader's job, which does the work of the product's role.
+    #[must_use]
+    pub fn job(&self) -> impl Job + use<> {
+        role::Role::new(Arc::clone(&self.context))
     }
 }

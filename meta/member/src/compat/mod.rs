@@ -21,5 +21,5 @@ mod shapes;
 mod topom;
 
 pub(crate) use changes::add_proxy;
-pub(crate) use publish::publish;
+pub(crate) use publish::Publish;
 pub(crate) use topom::routes;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use codis_raft::node::{Job, JobError, Wake};
 use codis_service::backoff::Backoff;
-use tokio::time::{Instant, sleep};
 
 use super::coordinator::{Coordinator, Entry, Held, path_of};
 use super::{changes, shapes::Model};
@@ -12,38 +12,49 @@ use crate::server::serving::{Services, Serving};
 /// How long the entry of a dead leader stays, unless the next one replaces it.
 const LIFE: Duration = Duration::from_secs(10);
 
-/// The pause after the first failure, and the longest one after several.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(20);
+/// Keeps the entry in place. One pass writes it, and the next waits until it is lost.
+pub(crate) struct Publish {
+    services: Services,
+    coordinator: Coordinator,
+    held: Option<Held>,
+}
 
-/// Keeps the entry in place whenever this member is the leader.
-pub(crate) async fn publish(services: Services, coordinator: Coordinator) {
-    let Ok(serving) = services.begun() else { return };
-    let (mut standing, mut backoff) = (serving.node.standing(), Backoff::new(PAUSE_MIN, PAUSE_MAX));
-    let mut last_failure = String::new();
-    while standing.wait_for(|standing| standing.leads).await.is_ok() {
-        let failure = match hold(&serving, &coordinator).await {
-            Ok(mut held) => {
-                tracing::info!("this member is published in {coordinator}");
-                let since = Instant::now();
-                let is_over = async { drop(standing.wait_for(|standing| !standing.leads).await) };
-                // The next leader may have replaced the entry, so it is left to expire.
-                let lost = tokio::select! {
-                    reason = held.lost() => reason,
-                    () = is_over => continue,
-                };
-                if since.elapsed() > PAUSE_MAX {
-                    backoff.reset();
+#[derive(Debug, thiserror::Error)]
+#[error("this member is not published in {coordinator}: {why}. Retrying")]
+struct NotPublished {
+    coordinator: String,
+    why: String,
+}
+
+impl Publish {
+    pub(crate) fn new(services: Services, coordinator: Coordinator) -> Self {
+        Self { services, coordinator, held: None }
+    }
+}
+
+impl Job for Publish {
+    const NAME: &'static str = "coordinator";
+    const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(20));
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        let Ok(serving) = self.services.begun() else { return Ok(Wake::ON_CHANGE) };
+        // The next leader may replace the entry, so a cancelled pass leaves it to expire.
+        let why = match self.held.take() {
+            Some(mut held) => held.lost().await,
+            None => match hold(&serving, &self.coordinator).await {
+                Ok(held) => {
+                    tracing::info!("this member is published in {}", self.coordinator);
+                    self.held = Some(held);
+                    return Ok(Wake::NOW);
                 }
-                lost
-            }
-            Err(reason) => reason,
+                Err(why) => why,
+            },
         };
-        if failure != last_failure {
-            tracing::warn!("this member is not published in {coordinator}: {failure}. Retrying");
-        }
-        last_failure = failure;
-        sleep(backoff.failed()).await;
+        Err(NotPublished { coordinator: self.coordinator.to_string(), why }.into())
+    }
+
+    async fn end_term(&mut self) {
+        self.held = None;
     }
 }
 

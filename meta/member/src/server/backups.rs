@@ -11,20 +11,20 @@ use codis_client::Dialer;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::order::What;
 use codis_proto::meta::v1 as pb;
-use codis_raft::node::{Node, unix_ms};
+use codis_raft::node::{Job, JobError, Node, Wake, unix_ms};
 use codis_state::State;
 use codis_state::pairing::is_standby;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use pb::command::Change;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::admin::backup_list::Lists;
 use super::link::Links;
 
-/// The least time between two looks at the state.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// The least time between two reads of the state.
+const READ_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long the group may take to record a result.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,8 +44,7 @@ pub struct ServerAccess {
 /// The backups of the data, at this member.
 #[derive(Default)]
 pub(super) struct Backups {
-    /// With the term in which it was started.
-    keeper: Mutex<Option<(u64, Keeper)>>,
+    keeper: Mutex<Option<Keeper>>,
     /// Those of earlier terms, while they store their last writes.
     retiring: Mutex<JoinSet<()>>,
     has_left: AtomicBool,
@@ -74,45 +73,13 @@ impl Backups {
         tasks: &mut JoinSet<()>,
     ) -> Arc<Self> {
         let backups = Arc::<Self>::default();
-        tasks.spawn(Arc::clone(&backups).follow(node.clone(), Arc::clone(product)));
+        let (own, product) = (Arc::clone(&backups), Arc::clone(product));
+        tasks.spawn(node.clone().drive(MakeBackups { backups: own, node: node.clone(), product }));
         backups
     }
 
-    async fn follow(self: Arc<Self>, node: Node, product: Arc<dyn Product>) {
-        let mut standing = node.standing();
-        loop {
-            let (leads, term) = {
-                let standing = standing.borrow_and_update();
-                (standing.leads, standing.term)
-            };
-            let former = self.keeper.lock().take_if(|(since, _)| !leads || *since != term);
-            former.into_iter().for_each(|(_, keeper)| self.retire(keeper, true));
-            // A standby has no masters.
-            let view = |state: &State| {
-                let backups = state.data().backups.as_ref().filter(|_| !is_standby(state.data()));
-                backups.map(|_| View::of(state.data()))
-            };
-            let view = if leads { node.read_stale(view).await.ok() } else { None };
-            let unwanted = self.keeper.lock().take_if(|_| matches!(view, Some(None)));
-            unwanted.into_iter().for_each(|(_, keeper)| self.retire(keeper, false));
-            if let Some(view) = view.flatten() {
-                match &mut *self.keeper.lock() {
-                    Some((_, keeper)) => keeper.follow(view),
-                    None if self.has_left.load(Relaxed) => {}
-                    none => match Keeper::start(Arc::clone(&product), view) {
-                        Ok(keeper) => *none = Some((term, keeper)),
-                        Err(error) => tracing::error!("cannot start threads for backups: {error}"),
-                    },
-                }
-            }
-            sleep(LOOK_PAUSE).await;
-            if standing.changed().await.is_err() {
-                return drop(self.keeper.lock().take());
-            }
-        }
-    }
-
-    fn retire(&self, keeper: Keeper, has_successor: bool) {
+    fn retire(&self, has_successor: bool) {
+        let Some(keeper) = self.keeper.lock().take() else { return };
         let mut retiring = self.retiring.lock();
         while retiring.try_join_next().is_some() {}
         retiring.spawn(keeper.retire(has_successor));
@@ -121,8 +88,7 @@ impl Backups {
     /// Ends the backups before the member stops, so that the next leader can continue them.
     pub(super) async fn leave(&self, has_successor: bool) {
         self.has_left.store(true, Relaxed);
-        let keeper = self.keeper.lock().take();
-        keeper.into_iter().for_each(|(_, keeper)| self.retire(keeper, has_successor));
+        self.retire(has_successor);
         let retiring = std::mem::take(&mut *self.retiring.lock());
         retiring.join_all().await;
     }
@@ -130,7 +96,7 @@ impl Backups {
     /// What the state says, and what this leader knows besides.
     pub(super) fn status(&self, stored: pb::Backups) -> api::BackupStatus {
         let keeper = self.keeper.lock();
-        let keeper = keeper.as_ref().map(|(_, keeper)| keeper);
+        let keeper = keeper.as_ref();
         let age = |time: u64| unix_ms().saturating_sub(time);
         let continuous = stored.schedule.as_ref().filter(|schedule| schedule.continuous);
         let newest = |schedule: &pb::BackupSchedule| {
@@ -146,6 +112,46 @@ impl Backups {
             scheduled: work(false).filter(|_| stored.schedule.is_some()),
             stored: Some(stored),
         }
+    }
+}
+
+/// Passes the state on to the threads that make backups.
+struct MakeBackups {
+    backups: Arc<Backups>,
+    node: Node,
+    product: Arc<dyn Product>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot start threads for backups: {0}")]
+struct NoThreads(std::io::Error);
+
+impl Job for MakeBackups {
+    const NAME: &'static str = "backups";
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        // A standby has no masters.
+        let view = |state: &State| {
+            let backups = state.data().backups.as_ref().filter(|_| !is_standby(state.data()));
+            backups.map(|_| View::of(state.data()))
+        };
+        match self.node.read_stale(view).await {
+            Ok(Some(view)) => match &mut *self.backups.keeper.lock() {
+                Some(keeper) => keeper.follow(view),
+                None if self.backups.has_left.load(Relaxed) => {}
+                none => {
+                    let keeper = Keeper::start(Arc::clone(&self.product), view);
+                    *none = Some(keeper.map_err(NoThreads)?);
+                }
+            },
+            Ok(None) => self.backups.retire(false),
+            Err(_gone) => drop(self.backups.keeper.lock().take()),
+        }
+        Ok(Wake { min: READ_PAUSE, ..Wake::ON_CHANGE })
+    }
+
+    async fn end_term(&mut self) {
+        self.backups.retire(true);
     }
 }
 

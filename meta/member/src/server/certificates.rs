@@ -7,12 +7,12 @@ use std::time::Duration;
 use codis_problems::{Problem, Severity, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::Certificate;
-use codis_raft::node::{Node, unix_ms};
+use codis_raft::node::{Job, JobError, Node, Wake, unix_ms};
 use codis_service::tls::{NOTICE_S, Validity, shown_time};
 use codis_state::compatibility::Compatibility;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::load;
 use crate::transport::Peers;
@@ -41,25 +41,32 @@ pub(super) struct Certificates {
     others: Mutex<BTreeMap<u64, Vec<Certificate>>>,
 }
 
-impl Certificates {
-    pub(super) fn new(own: OwnCertificates) -> Arc<Self> {
-        Arc::new(Self { own, others: Mutex::default() })
-    }
+/// Asks the other members for their certificates.
+pub(super) struct AskMembers(pub(super) Node, pub(super) Peers, pub(super) Arc<Certificates>);
 
-    /// Asks the other members while this one leads. Either all members use TLS, or none.
-    pub(super) async fn keep_asking(self: Arc<Self>, node: Node, peers: Peers) {
-        let mut standing = node.standing();
-        while !(self.own)().is_empty() && standing.wait_for(|it| it.leads).await.is_ok() {
+impl Job for AskMembers {
+    const NAME: &'static str = "certificates";
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        let Self(node, peers, known) = &*self;
+        // Either all members use TLS, or none.
+        if !(known.own)().is_empty() {
             let members = Arc::clone(&node.members().borrow());
             let others = members.voters.iter().chain(&members.learners).copied();
             let ask = async |id: u64| {
                 let reply = timeout(ASK_EVERY, peers.hello(id)).await.ok().flatten();
-                self.others.lock().extend(reply.map(|reply| (id, reply.certificates)));
+                known.others.lock().extend(reply.map(|reply| (id, reply.certificates)));
             };
             let others = Vec::from_iter(others.filter(|id| *id != node.id()));
             join_all(others.into_iter().map(ask)).await;
-            sleep(ASK_EVERY).await;
         }
+        Ok(Wake::after(ASK_EVERY))
+    }
+}
+
+impl Certificates {
+    pub(super) fn new(own: OwnCertificates) -> Arc<Self> {
+        Arc::new(Self { own, others: Mutex::default() })
     }
 
     /// What the member `me` reports in this status.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use codis_raft::node::Node;
+use codis_raft::node::{Job, JobError, Node, Wake};
 use codis_reconcile::{Observation, Operations};
 use codis_state::{State, recovery};
 use futures_util::{StreamExt as _, stream};
@@ -64,15 +64,14 @@ pub(super) async fn offer(
     }
 }
 
-/// Reports the marks of servers that answer only later. It never returns.
-pub(super) async fn keep_checking(node: Node, servers: Arc<dyn Operations>) {
-    loop {
-        sleep(CHECK_EVERY).await;
-        // Only the leader has polls.
-        let polled = servers.polled();
-        if polled.is_empty() {
-            continue;
-        }
+/// Reports the marks of servers that answer only later.
+pub(super) struct CheckRestored(pub(super) Node, pub(super) Arc<dyn Operations>);
+
+impl Job for CheckRestored {
+    const NAME: &'static str = "restored topology";
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        let (node, polled) = (&self.0, self.1.polled());
         let news = move |state: &State| {
             state.data().restored.as_ref()?;
             let answers = polled.iter().filter_map(|(address, it)| marks((address, it.answer()?)));
@@ -80,8 +79,8 @@ pub(super) async fn keep_checking(node: Node, servers: Arc<dyn Operations>) {
             recovery::is_news(state.data(), &check).then_some(check)
         };
         if let Ok(Some(check)) = node.read_stale(news).await {
-            // The next round tries again.
-            let _ = node.step(Change::RestoreCheck(check)).await;
+            node.step(Change::RestoreCheck(check)).await?;
         }
+        Ok(Wake::after(CHECK_EVERY))
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
-use codis_raft::node::Node;
+use codis_raft::node::{Job, JobError, Node, Wake};
 use codis_state::placement::{self, fails, is_same_kind};
 use codis_state::placement_rules::groups_with_slots;
 use codis_state::script_keys::{self, KIND_BYTES_MAX, KINDS_MAX};
@@ -102,23 +102,6 @@ impl RequestsSeen {
         kind.doubt() == ScriptDoubt::UnknownText && self.links.scripts.has(&kind.script)
     }
 
-    /// Runs until it is dropped.
-    pub(super) async fn keep_storing(self: Arc<Self>, node: Node) {
-        let mut standing = node.standing();
-        while standing.wait_for(|standing| standing.leads).await.is_ok() {
-            sleep(INTERVAL).await;
-            let protocols = self.links.protocols();
-            let is_watched = protocols.values().min().is_some_and(|oldest| *oldest >= V6);
-            let (own, reported) = (Arc::clone(&self), self.links.cross_slots());
-            let next = node.read_stale(move |state| own.next(state.data(), reported, is_watched));
-            let Ok(Some(next)) = next.await else { continue };
-            let change = pb::command::Change::RequestsSeen(next);
-            if let Err(error) = node.change(None, 0, change, Instant::now() + STORE_MAX).await {
-                tracing::debug!("the requests that need a rule are not stored yet: {error}");
-            }
-        }
-    }
-
     /// Counts an interval. Returns the record to store, if that is due.
     fn next(
         &self,
@@ -146,6 +129,27 @@ impl RequestsSeen {
             kinds,
             may_have_misplaced,
         })
+    }
+}
+
+/// Stores the record when it is due.
+pub(super) struct StoreRequests(pub(super) Node, pub(super) Arc<RequestsSeen>);
+
+impl Job for StoreRequests {
+    const NAME: &'static str = "requests that need a rule";
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        // Each pass counts as an interval in which proxies have watched.
+        sleep(INTERVAL).await;
+        let (node, seen) = (&self.0, Arc::clone(&self.1));
+        let is_watched = seen.links.protocols().values().min().is_some_and(|oldest| *oldest >= V6);
+        let reported = seen.links.cross_slots();
+        let next = node.read_stale(move |state| seen.next(state.data(), reported, is_watched));
+        if let Ok(Some(next)) = next.await {
+            let change = pb::command::Change::RequestsSeen(next);
+            node.change(None, 0, change, Instant::now() + STORE_MAX).await?;
+        }
+        Ok(Wake::NOW)
     }
 }
 

@@ -12,19 +12,21 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::backups::{self, Backups, ServerAccess};
-use super::certificates::{Certificates, OwnCertificates};
+use super::certificates::{AskMembers, Certificates, OwnCertificates};
 use super::counters::Counters;
 use super::finder::Finder;
 use super::libraries::Libraries;
 use super::link::Links;
 use super::live::Live;
+use super::recovery::CheckRestored;
 use super::refused::stopping;
-use super::requests_seen::RequestsSeen;
+use super::requests_seen::{RequestsSeen, StoreRequests};
 use super::shape::Findings;
 use super::standby::{self, StandbyAccess};
+use super::survival;
 use super::tries::Tries;
 use super::upgrade::Upgrade;
-use super::{recovery, survival, votes};
+use super::votes::GiveVotes;
 use crate::auth::{Guard, Token};
 use crate::config::HttpCompat;
 use crate::transport::{Hall, MemberService, Peers};
@@ -206,9 +208,9 @@ impl Services {
         let mut tasks = JoinSet::new();
         let counters = Counters::start(&parts.node, &mut tasks);
         let links = Links::start(&parts.node, &parts.servers, &mut tasks);
-        tasks.spawn(votes::give(parts.node.clone()));
-        tasks.spawn(recovery::keep_checking(parts.node.clone(), Arc::clone(&parts.servers)));
         let Parts { node, peers, servers, access, standby, about } = parts;
+        tasks.spawn(node.clone().drive(GiveVotes(node.clone())));
+        tasks.spawn(node.clone().drive(CheckRestored(node.clone(), Arc::clone(&servers))));
         self.member.begin(node.clone(), peers.clone());
         let live = Live::start(&node, &peers, &servers, &links, &mut tasks);
         let upgrade = Upgrade::start(&node, &peers, &links, &mut tasks);
@@ -216,13 +218,14 @@ impl Services {
         let backups = Backups::start(&node, &product, &mut tasks);
         let libraries = Libraries::start(&node, (&links, &servers), &product, &mut tasks);
         let requests_seen = RequestsSeen::new(&links);
-        tasks.spawn(Arc::clone(&requests_seen).keep_storing(node.clone()));
+        tasks.spawn(node.clone().drive(StoreRequests(node.clone(), Arc::clone(&requests_seen))));
         let standby = standby::of(&node, (&peers, &links), product, (standby, &about));
-        tasks.spawn(standby.clone().run());
+        tasks.spawn(node.clone().drive(standby.job()));
         let (finder, hosts) = (Finder::default(), Arc::<Names>::default());
         tasks.spawn(survival::follow_names(node.clone(), Arc::clone(&hosts)));
         let certificates = Certificates::new(Arc::clone(&self.certificates));
-        tasks.spawn(Arc::clone(&certificates).keep_asking(node.clone(), peers.clone()));
+        let ask = AskMembers(node.clone(), peers.clone(), Arc::clone(&certificates));
+        tasks.spawn(node.clone().drive(ask));
         let serving = Serving {
             certificates,
             node,

@@ -16,11 +16,11 @@ use pb::Presence;
 use pb::command::Change;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::link::Links;
 use crate::transport::Peers;
-use codis_raft::node::{Node, Standing};
+use codis_raft::node::{Job, JobError, Node, Wake};
 
 /// The pause between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,7 +44,9 @@ impl Upgrade {
         tasks: &mut JoinSet<()>,
     ) -> Arc<Self> {
         let upgrade = Arc::new(Self { links: Arc::clone(links), members: Default::default() });
-        tasks.spawn(Arc::clone(&upgrade).run(node.clone(), peers.clone()));
+        let raise =
+            Raise { upgrade: Arc::clone(&upgrade), node: node.clone(), peers: peers.clone() };
+        tasks.spawn(node.clone().drive(raise));
         upgrade
     }
 
@@ -65,24 +67,33 @@ impl Upgrade {
     pub(super) fn has_reached(&self, data: &pb::State, version: u32) -> bool {
         data.version >= version && older_proxies(data, &self.links.protocols(), version).is_empty()
     }
+}
 
-    async fn run(self: Arc<Self>, node: Node, peers: Peers) {
-        let mut standing = node.standing();
-        let has_work = |standing: &Standing| standing.leads && standing.version < VERSION;
-        while standing.wait_for(has_work).await.is_ok() {
-            self.members.send_replace(older_members(&node, &peers).await);
-            let upgrade = Arc::clone(&self);
-            let is_ready = node.read(move |state| {
-                let (data, left) = (state.data(), upgrade.progress(state.data()));
-                let is_due = !data.product.is_empty() && data.version < VERSION;
-                is_due && state.may_raise() && left.members.is_empty() && left.proxies.is_empty()
-            });
-            let raise = Change::VersionRaise(pb::VersionRaise {});
-            if is_ready.await == Ok(true) && node.step(raise).await.is_ok() {
-                tracing::info!("the upgrade is complete: the cluster version is {VERSION}");
-            }
-            sleep(CHECK_INTERVAL).await;
+struct Raise {
+    upgrade: Arc<Upgrade>,
+    node: Node,
+    peers: Peers,
+}
+
+impl Job for Raise {
+    const NAME: &'static str = "cluster version";
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        let (node, upgrade) = (&self.node, Arc::clone(&self.upgrade));
+        if node.standing().borrow().version >= VERSION {
+            return Ok(Wake::ON_CHANGE);
         }
+        upgrade.members.send_replace(older_members(node, &self.peers).await);
+        let is_ready = node.read(move |state| {
+            let (data, left) = (state.data(), upgrade.progress(state.data()));
+            let is_due = !data.product.is_empty() && data.version < VERSION;
+            is_due && state.may_raise() && left.members.is_empty() && left.proxies.is_empty()
+        });
+        if is_ready.await == Ok(true) {
+            node.step(Change::VersionRaise(pb::VersionRaise {})).await?;
+            tracing::info!("the upgrade is complete: the cluster version is {VERSION}");
+        }
+        Ok(Wake::after(CHECK_INTERVAL))
     }
 }
 

@@ -6,40 +6,33 @@
 
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval};
-
-use codis_raft::node::{Node, ReadError};
+use codis_raft::node::{Job, JobError, Node, ReadError, Wake};
 use codis_raft::{Change, Refusal};
 
-/// How often the leader checks for members without a vote.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// How often the leader checks for members without a vote. The state does not show their progress.
+const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Gives votes for as long as the member runs.
-pub(super) async fn give(node: Node) {
-    let mut look = interval(LOOK_INTERVAL);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        look.tick().await;
-        if !node.standing().borrow().leads {
-            continue;
-        }
-        let Ok(status) = node.status().await else { return };
+pub(super) struct GiveVotes(pub(super) Node);
+
+impl Job for GiveVotes {
+    const NAME: &'static str = "votes";
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        let Ok(status) = self.0.status().await else { return Ok(Wake::after(INTERVAL)) };
         // One at a time: each promotion is a membership change of its own.
         let caught_up = status.learners.iter().find(|learner| {
-            status
-                .progress
-                .get(learner)
-                .is_some_and(|progress| progress.active && progress.matched > 0)
+            status.progress.get(learner).is_some_and(|it| it.active && it.matched > 0)
         });
-        let Some(&id) = caught_up else { continue };
-        match node.change_members(vec![Change::Promote { id }]).await {
-            Ok(_) => tracing::info!(member = id, "the member has caught up and now has a vote"),
-            // The member has not caught up after all, or another membership change is running. Try
-            // again later.
-            Err(ReadError::Refused(Refusal::Membership(why))) => {
-                tracing::debug!(member = id, "no vote yet: {why}");
+        if let Some(&id) = caught_up {
+            match self.0.change_members(vec![Change::Promote { id }]).await {
+                Ok(_) => tracing::info!(member = id, "the member has caught up and now has a vote"),
+                // It has not caught up after all, or another membership change is running.
+                Err(ReadError::Refused(Refusal::Membership(why))) => {
+                    tracing::debug!(member = id, "no vote yet: {why}");
+                }
+                Err(_) => {}
             }
-            Err(_) => {}
         }
+        Ok(Wake::after(INTERVAL))
     }
 }

@@ -8,7 +8,7 @@ use pb::command::Change;
 use pb::outcome::Result as Answer;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Gone, Job, Node};
+use super::{Gone, Node, Request};
 use crate::Refusal;
 
 /// The pause before a failed proposal is retried.
@@ -125,7 +125,7 @@ impl Node {
 
     async fn propose(&self, command: pb::Command) -> Ended {
         self.refuse_if_unfit().map_err(ChangeError::NotTaken)?;
-        answered(self.ask(|answer| Job::Propose(Box::new(command), answer)).await??)
+        answered(self.ask(|answer| Request::Propose(Box::new(command), answer)).await??)
     }
 }
 

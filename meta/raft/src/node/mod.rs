@@ -1,7 +1,7 @@
 //! A running member: the Raft member on its own thread, and the handle that the rest of the
 //! process uses.
 //!
-//! The thread takes all waiting jobs from a queue, and then drives the member once. So requests
+//! The thread takes all waiting requests from a queue, and then drives the member once. So requests
 //! that arrive together share one sync of the disk. The thread never waits for a peer or a caller.
 //! Callers are async and hold a [`Node`], which is cheap to clone. The transport owns the sockets:
 //! the thread passes envelopes to the [`Outbox`] that it was started with, and receives those of
@@ -9,10 +9,11 @@
 //!
 //! [`machine`](self) makes the product's state a state machine, `thread` contains the loop,
 //! `standing` notices if it hangs, `change` makes changes and retries them, and `history` remembers
-//! who changed what. [`refused`] maps its errors to gRPC statuses.
+//! who changed what. `jobs` runs the leader's [`Job`]s. [`refused`] maps its errors to gRPC statuses.
 
 mod change;
 mod history;
+mod jobs;
 mod machine;
 pub mod refused;
 mod standing;
@@ -35,6 +36,7 @@ use crate::{Change, Config, Envelope, Progress, Refusal, Role, Status};
 
 pub use change::{ChangeError, RequestId, unix_ms};
 use history::History;
+pub use jobs::{Job, JobError, Wake};
 pub use machine::Accepted;
 
 /// How many changes a slow listener may lag before it must read the whole state again.
@@ -131,8 +133,8 @@ type Reader = Box<dyn FnOnce(Result<&State, Refusal>) + Send>;
 /// Reads this member's own state and status.
 type Looker = Box<dyn FnOnce(&State, &dyn Fn() -> Status) + Send>;
 
-/// A job for the thread.
-enum Job {
+/// A request to the thread.
+enum Request {
     Propose(Box<pb::Command>, oneshot::Sender<change::Ended>),
     ChangeMembers(Vec<Change>, Answered<u64>),
     Transfer(u64, Answered<()>),
@@ -145,7 +147,7 @@ enum Job {
 /// The handle of a running member.
 #[derive(Clone)]
 pub struct Node {
-    jobs: mpsc::Sender<Job>,
+    queue: mpsc::Sender<Request>,
     id: u64,
     client: u64,
     standing: watch::Receiver<Standing>,
@@ -156,13 +158,14 @@ pub struct Node {
     requests: Arc<AtomicU64>,
     /// How many messages from peers are waiting for the thread.
     delivered: Arc<AtomicUsize>,
+    failed_jobs: Arc<parking_lot::Mutex<BTreeMap<&'static str, String>>>,
 }
 
 /// Stops the member's thread. [`Stopper::stop`] waits until its data directory is free again. If
 /// this is dropped instead, the thread ends a little later.
 #[derive(Debug)]
 pub struct Stopper {
-    jobs: mpsc::Sender<Job>,
+    queue: mpsc::Sender<Request>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
@@ -178,7 +181,7 @@ impl Stopper {
 
     fn ask(&self) {
         // An error means that the thread has already ended.
-        let _ = self.jobs.send(Job::Stop);
+        let _ = self.queue.send(Request::Stop);
     }
 }
 
@@ -254,7 +257,7 @@ impl Node {
             // The caller may have gone.
             let _ = sender.send(state.map(look));
         };
-        self.send(Job::Read(Box::new(reader)))?;
+        self.send(Request::Read(Box::new(reader)))?;
         Ok(receiver.await.map_err(|_| Gone)??)
     }
 
@@ -297,7 +300,7 @@ impl Node {
         let looker = move |state: &State, status: &dyn Fn() -> Status| {
             let _ = sender.send(look(state, status));
         };
-        self.send(Job::Look(Box::new(looker)))?;
+        self.send(Request::Look(Box::new(looker)))?;
         receiver.await.map_err(|_| Gone)
     }
 
@@ -307,7 +310,7 @@ impl Node {
     /// The change was refused. [`Refusal::NoLeader`] is also returned if it is unknown whether the
     /// change took effect: check the list of members.
     pub async fn change_members(&self, changes: Vec<Change>) -> Result<u64, ReadError> {
-        Ok(self.ask(|answer| Job::ChangeMembers(changes, answer)).await??)
+        Ok(self.ask(|answer| Request::ChangeMembers(changes, answer)).await??)
     }
 
     /// Requests a transfer of leadership. [`Node::standing`] shows whether it happened.
@@ -315,7 +318,7 @@ impl Node {
     /// # Errors
     /// The request was refused.
     pub async fn transfer_leadership(&self, to: u64) -> Result<(), ReadError> {
-        Ok(self.ask(|answer| Job::Transfer(to, answer)).await??)
+        Ok(self.ask(|answer| Request::Transfer(to, answer)).await??)
     }
 
     /// If this member is the leader, transfers leadership to the most up-to-date voter. Returns
@@ -371,7 +374,7 @@ impl Node {
             self.delivered.fetch_sub(1, Ordering::Relaxed);
             return Ok(());
         }
-        self.send(Job::Deliver(Box::new(envelope)))
+        self.send(Request::Deliver(Box::new(envelope)))
     }
 
     /// Refuses what the member cannot do at the moment. Its thread would do the same, but not while
@@ -383,15 +386,15 @@ impl Node {
         }
     }
 
-    /// Gives the thread a job, and waits for its answer.
-    async fn ask<T>(&self, job: impl FnOnce(oneshot::Sender<T>) -> Job) -> Result<T, Gone> {
+    /// Gives the thread a request, and waits for its answer.
+    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, Gone> {
         let (sender, receiver) = oneshot::channel();
-        self.send(job(sender))?;
+        self.send(request(sender))?;
         receiver.await.map_err(|_| Gone)
     }
 
-    fn send(&self, job: Job) -> Result<(), Gone> {
-        self.jobs.send(job).map_err(|_| Gone)
+    fn send(&self, request: Request) -> Result<(), Gone> {
+        self.queue.send(request).map_err(|_| Gone)
     }
 }
 

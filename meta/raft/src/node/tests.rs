@@ -174,3 +174,46 @@ fn leadership_can_be_passed_to_each_member_in_turn() {
     assert_eq!([next(1), next(2), next(5)], [Some(2), Some(5), Some(1)]);
     assert_eq!(next_in_turn([].into_iter(), 1), None);
 }
+
+/// Fails in its first two passes, and then waits for changes.
+struct Recorder {
+    node: Node,
+    passes: u32,
+    events: tokio::sync::mpsc::UnboundedSender<Option<String>>,
+}
+
+impl Job for Recorder {
+    const NAME: &'static str = "recorder";
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        self.passes += 1;
+        self.events.send(self.node.failed_jobs().remove(Self::NAME)).expect("it is read");
+        match self.passes {
+            ..=2 => Err(format!("failure {}", self.passes).into()),
+            3 => Ok(Wake::ON_CHANGE),
+            _ => std::future::pending().await,
+        }
+    }
+
+    async fn end_term(&mut self) {
+        self.events.send(Some("ended".to_owned())).expect("it is read");
+    }
+}
+
+#[tokio::test]
+async fn a_job_is_retried_with_its_last_error_woken_by_a_change_and_cancelled_with_its_term() {
+    let alone = alone().await;
+    let (events, mut seen) = tokio::sync::mpsc::unbounded_channel();
+    let job = Recorder { node: alone.node.clone(), passes: 0, events };
+    let driven = tokio::spawn(alone.node.clone().drive(job));
+    for expected in [None, Some("failure 1"), Some("failure 2")] {
+        assert_eq!(seen.recv().await.expect("it runs").as_deref(), expected);
+    }
+    alone.node.read(|_| ()).await.expect("it leads");
+    assert!(seen.is_empty(), "nothing has changed");
+    alone.node.change(None, 0, create(1), soon()).await.expect("it is new");
+    assert_eq!(seen.recv().await, Some(None));
+    drop(alone);
+    driven.await.expect("it ends with the member");
+    assert_eq!(seen.recv().await, Some(Some("ended".to_owned())));
+}

@@ -15,7 +15,7 @@ use super::history::History;
 use super::machine::Machine;
 use super::standing::{Published, patience, watch_thread};
 use super::{
-    Answered, CHANGES_BEHIND_MAX, Event, Job, Membership, Node, NodeConfig, Outbox, Reader,
+    Answered, CHANGES_BEHIND_MAX, Event, Membership, Node, NodeConfig, Outbox, Reader, Request,
     Standing, Stopper,
 };
 use crate::{
@@ -23,8 +23,8 @@ use crate::{
     Ticket,
 };
 
-/// How many jobs are taken before the member is driven. They share one sync of the disk.
-const JOBS_A_TURN: usize = 1024;
+/// How many requests are taken before the member is driven. They share one sync of the disk.
+const TURN_REQUESTS_MAX: usize = 1024;
 
 /// The minimum time between two log lines about invalid messages, so that their sender cannot fill
 /// the disk.
@@ -68,14 +68,14 @@ impl Node {
         outbox: Outbox,
     ) -> Result<(Node, Stopper), StartError> {
         let (tick, patience) = (config.tick, patience(&config));
-        let (jobs, inbox) = mpsc::channel();
+        let (queue, inbox) = mpsc::channel();
         let (events, _) = broadcast::channel(CHANGES_BEHIND_MAX);
         let standing = Arc::new(Published::default());
         let published = Arc::downgrade(&standing);
         let (topology, members) = (watch::Sender::default(), watch::Sender::default());
         let (delivered, history) = (Arc::default(), Arc::default());
         let node = Node {
-            jobs: jobs.clone(),
+            queue: queue.clone(),
             id: config.raft.id,
             // A client id for this start of the member, so that its request ids are unique.
             client: fastrand::u64(1..),
@@ -86,6 +86,7 @@ impl Node {
             history: Arc::clone(&history),
             requests: Arc::default(),
             delivered: Arc::clone(&delivered),
+            failed_jobs: Arc::default(),
         };
         let (made, is_made) = mpsc::channel();
         // The member is created in its own thread, because Raft's parts may not be movable between
@@ -127,23 +128,23 @@ impl Node {
         let ended = |_| StartError::Config("the member's thread ended during startup".to_owned());
         is_made.recv().map_err(ended)??;
         tokio::spawn(watch_thread(published, patience));
-        Ok((node, Stopper { jobs, thread: Some(thread) }))
+        Ok((node, Stopper { queue, thread: Some(thread) }))
     }
 }
 
 impl<S: LogStore> Thread<S> {
-    fn run(&mut self, inbox: &Receiver<Job>) {
+    fn run(&mut self, inbox: &Receiver<Request>) {
         let mut next_tick = Instant::now() + self.tick;
         loop {
             let patience = next_tick.saturating_duration_since(Instant::now());
             match inbox.recv_timeout(patience) {
-                Ok(job) => {
+                Ok(request) => {
                     let more = std::iter::from_fn(|| inbox.try_recv().ok());
-                    for job in std::iter::once(job).chain(more).take(JOBS_A_TURN) {
-                        if let Job::Stop = job {
+                    for request in std::iter::once(request).chain(more).take(TURN_REQUESTS_MAX) {
+                        if let Request::Stop = request {
                             return;
                         }
-                        self.take(job);
+                        self.take(request);
                     }
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -160,28 +161,28 @@ impl<S: LogStore> Thread<S> {
         }
     }
 
-    fn take(&mut self, job: Job) {
-        match job {
-            Job::Propose(command, answer) => self.propose(*command, answer),
-            Job::ChangeMembers(changes, answer) => match self.member.change_members(changes) {
+    fn take(&mut self, request: Request) {
+        match request {
+            Request::Propose(command, answer) => self.propose(*command, answer),
+            Request::ChangeMembers(changes, answer) => match self.member.change_members(changes) {
                 Ok(ticket) => drop(self.waiters.insert(ticket, Waiter::Members(answer))),
                 Err(refusal) => drop(answer.send(Err(refusal))),
             },
-            Job::Transfer(to, answer) => drop(answer.send(self.member.transfer_leadership(to))),
-            Job::Read(reader) => match self.member.read() {
+            Request::Transfer(to, answer) => drop(answer.send(self.member.transfer_leadership(to))),
+            Request::Read(reader) => match self.member.read() {
                 Ok(ticket) => drop(self.waiters.insert(ticket, Waiter::Read(reader))),
                 Err(refusal) => reader(Err(refusal)),
             },
-            Job::Look(looker) => {
+            Request::Look(looker) => {
                 looker(&self.member.machine().state, &|| self.member.status());
             }
-            Job::Deliver(envelope) => {
+            Request::Deliver(envelope) => {
                 self.delivered.fetch_sub(1, Ordering::Relaxed);
                 if let Err(error) = self.member.receive(*envelope) {
                     self.complain(&error);
                 }
             }
-            Job::Stop => {}
+            Request::Stop => {}
         }
     }
 

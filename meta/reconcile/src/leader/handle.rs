@@ -46,7 +46,12 @@ pub fn start(node: Node, product_auth: String, dialer: Dialer) -> Reconciler {
     let (servers, settings) = (servers(), Arc::new(ServerSettings::new(servers())));
     let context = Arc::new(Context::new(node, servers, dialer));
     let (own, mut tasks) = (Arc::clone(&context), JoinSet::new());
-    tasks.spawn(super::run(Arc::clone(&context), Arc::clone(&settings), product_auth));
+    tasks.spawn(context.member.clone().drive(super::Reconcile {
+        context: Arc::clone(&context),
+        settings: Arc::clone(&settings),
+        password: product_auth,
+        last: None,
+    }));
     // Also on a follower, which may have to lead while the name server is down.
     tasks.spawn(async move { own.dialer.names().follow(|| addresses(&own.member)).await });
     Reconciler { context, settings, _tasks: tasks }

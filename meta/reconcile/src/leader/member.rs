@@ -17,6 +17,9 @@ use codis_raft::node::{ChangeError, Node};
 /// The time limit for a step to be committed by a majority.
 const STEP_MAX: Duration = Duration::from_secs(2);
 
+/// How long a task waits for a change of the state before it checks anyway.
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(1);
+
 /// This member is no longer the leader, or the group does not answer. Unfinished work is left as it
 /// is for the next leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

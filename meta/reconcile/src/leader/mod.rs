@@ -19,83 +19,79 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::leader::member::Member;
+use crate::leader::member::{IDLE_MAX, Member};
 use crate::membership::misplaced;
 use crate::moves::Mover;
 use crate::redis::servers::RedisServers;
 use crate::server::Masters;
 use crate::server_settings::ServerSettings;
 use crate::{Context, failover, fence, poll, promotion, sentinels, sync};
-use codis_raft::node::Node;
+use codis_raft::node::{Job, JobError, Node, Wake};
 
 /// The pause after the group did not answer.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long to wait for a change of the state before checking anyway.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The leader's work on servers. A pass lasts as long as its [`Era`].
+pub(crate) struct Reconcile {
+    pub(crate) context: Arc<Context<Node, RedisServers>>,
+    pub(crate) settings: Arc<ServerSettings>,
+    pub(crate) password: String,
+    pub(crate) last: Option<Era>,
+}
 
-/// Runs as long as the member.
-pub(crate) async fn run(
-    context: Arc<Context<Node, RedisServers>>,
-    settings: Arc<ServerSettings>,
-    password: String,
-) {
-    let mut standing = context.member.standing();
-    let mut last: Option<Era> = None;
-    loop {
-        let term = match standing.wait_for(|standing| standing.leads).await {
-            Ok(now) => now.term,
-            Err(_) => return,
+impl Job for Reconcile {
+    const NAME: &'static str = "servers";
+
+    /// Commands that were sent before it is cancelled may still run, and are guarded.
+    async fn run(&mut self, term: u64) -> Result<Wake, JobError> {
+        let Self { context, settings, password, last } = self;
+        let (context, settings, password) = (&*context, &*settings, &*password);
+        let Context { member, servers, dialer, exclusion, board, .. } = &**context;
+        // A linearizable read: the leader must not act by an outdated cluster version.
+        let Ok(era) = member.read_linearizable(Era::of).await else {
+            return Ok(Wake::after(PAUSE));
         };
-        let over = standing.wait_for(|standing| !standing.leads || standing.term != term);
-        let Context { member, servers, dialer, exclusion, board, .. } = &*context;
-        let work = async {
-            // A linearizable read: the leader must not act by an outdated cluster version.
-            let Ok(era) = member.read_linearizable(Era::of).await else {
-                return sleep(PAUSE).await;
-            };
-            let is_upgraded = last.replace(era).is_some_and(|last| last.version == V2);
-            // Terms on the servers include the terms before a backup was restored.
-            let term = era.terms_before + term;
-            let mover = Mover::new((member, servers, dialer), exclusion, board, &password, term);
-            let mover = if era.version == V1 { mover.under_v1() } else { mover };
-            let mut jobs = vec![job(|| mover.finish_v1(is_upgraded))];
-            // Version 1 has no failovers, and its moves are only completed.
-            jobs.extend(match era.version {
-                // Its servers follow the leader, and `codis-standby` looks after them.
-                _ if era.is_standby => vec![
-                    job(|| poll::run(&context)),
-                    job(|| settings.run(&context)),
-                    job(|| hour_counter::run(member)),
-                ],
-                V1 => vec![
-                    job(|| poll::run(&context)),
-                    job(|| fence::run(&context)),
-                    job(|| drive_groups(&context, term)),
-                ],
-                _ => vec![
-                    job(|| lead(&context, term)),
-                    job(|| mover.run()),
-                    job(|| sentinels::run(&context, &password)),
-                    job(|| settings.run(&context)),
-                    job(|| misplaced::run(&context)),
-                    job(|| hour_counter::run(member)),
-                ],
-            });
-            tokio::select! {
-                _ = join_all(jobs) => {}
-                () = era.ended(member) => {}
-            }
-        };
-        // Running work is cancelled here at any point. Commands that were already sent may still
-        // run, and are guarded.
+        let is_upgraded = last.replace(era).is_some_and(|last| last.version == V2);
+        // Terms on the servers include the terms before a backup was restored.
+        let term = era.terms_before + term;
+        let mover = Mover::new((member, servers, dialer), exclusion, board, password, term);
+        let mover = if era.version == V1 { mover.under_v1() } else { mover };
+        let mut jobs = vec![job(|| mover.finish_v1(is_upgraded))];
+        // Version 1 has no failovers, and its moves are only completed.
+        jobs.extend(match era.version {
+            // Its servers follow the leader, and `codis-standby` looks after them.
+            _ if era.is_standby => vec![
+                job(|| poll::run(context)),
+                job(|| settings.run(context)),
+                job(|| hour_counter::run(member)),
+            ],
+            V1 => vec![
+                job(|| poll::run(context)),
+                job(|| fence::run(context)),
+                job(|| drive_groups(context, term)),
+            ],
+            _ => vec![
+                job(|| lead(context, term)),
+                job(|| mover.run()),
+                job(|| sentinels::run(context, password)),
+                job(|| settings.run(context)),
+                job(|| misplaced::run(context)),
+                job(|| hour_counter::run(member)),
+            ],
+        });
         tokio::select! {
-            () = work => {}
-            _ = over => {}
+            _ = join_all(jobs) => {}
+            () = era.ended(member) => {}
         }
-        context.board.clear();
-        context.publish(std::collections::BTreeMap::new());
-        context.problems.clear();
+        drop(mover);
+        self.end_term().await;
+        Ok(Wake::NOW)
+    }
+
+    async fn end_term(&mut self) {
+        self.context.board.clear();
+        self.context.publish(std::collections::BTreeMap::new());
+        self.context.problems.clear();
     }
 }
 
@@ -107,7 +103,7 @@ fn job<'a, F: Future<Output = ()> + Send + 'a>(begin: impl FnOnce() -> F) -> Box
 
 /// The leader starts its work again when these facts change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Era {
+pub(crate) struct Era {
     /// The number of terms that leaders had before a backup was restored.
     terms_before: u64,
     version: u32,
@@ -127,7 +123,7 @@ impl Era {
             if member.read_stale(Era::of).await != Ok(self) {
                 return;
             }
-            member.applied_beyond(applied, LOOK_EVERY).await;
+            member.applied_beyond(applied, IDLE_MAX).await;
         }
     }
 }
@@ -167,7 +163,7 @@ pub(crate) async fn supervise<Task: Future<Output = ()> + Send + 'static>(
             biased;
             // A panic ends the process, so every task returns its group.
             Some(Ok(id)) = tasks.join_next() => drop(running.remove(&id)),
-            () = member.applied_beyond(applied, LOOK_EVERY) => {}
+            () = member.applied_beyond(applied, IDLE_MAX) => {}
         }
     }
 }

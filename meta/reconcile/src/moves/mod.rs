@@ -69,7 +69,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 
 use super::server::Servers;
-use crate::leader::member::{Lost, Member};
+use crate::leader::member::{IDLE_MAX, Lost, Member};
 use crate::server::ProcessAt;
 use absent::Absent;
 use admission::Admission;
@@ -94,9 +94,6 @@ pub use memory::{Evicts, Memory, Ranks};
 pub use verdicts::Verdicts;
 pub use weigh::{KeySample, SlotWeight};
 pub(super) use weigh::{memory, sample, weigh};
-
-/// How long to wait for a change of the state before checking anyway.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The pseudo group that represents a change of placement rules among the source groups. No group
 /// has this number.
@@ -251,7 +248,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
                     tasks.push(self.task(source));
                 }
             }
-            let changed = pin!(self.member.applied_beyond(applied, LOOK_EVERY));
+            let changed = pin!(self.member.applied_beyond(applied, IDLE_MAX));
             if tasks.is_empty() {
                 changed.await;
             } else if let Either::Left((Some(ended), _)) = select(tasks.next(), changed).await {

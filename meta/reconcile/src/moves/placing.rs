@@ -28,11 +28,8 @@ use super::plan::{Placing, Plan};
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
 use crate::fence::barriers::Barrier;
-use crate::leader::member::Lost;
+use crate::leader::member::{IDLE_MAX, Lost};
 use codis_client::Net;
-
-/// How long to wait for a change of the state before checking anyway.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The pause before a retry.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
@@ -102,7 +99,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 self.note_placing(reason).await?;
             }
             if held.is_some() || backoffs.is_waiting(&(), now) {
-                let next = backoffs.next(now).unwrap_or(LOOK_EVERY).min(LOOK_EVERY);
+                let next = backoffs.next(now).unwrap_or(IDLE_MAX).min(IDLE_MAX);
                 self.member.applied_beyond(applied, next.max(PAUSE)).await;
                 continue;
             }

@@ -15,11 +15,8 @@ use super::exclusion::Moment;
 use super::plan::{Phase, Plan, SlotMove};
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers, indexes};
-use crate::leader::member::Lost;
+use crate::leader::member::{IDLE_MAX, Lost};
 use codis_client::Net;
-
-/// How long to wait for a change of the state before checking anyway.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The pause before clients are held up for the same slots again.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
@@ -208,7 +205,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let now = self.net.now();
         let next =
             [self.admission.next(now), self.retries.lock().next(now)].into_iter().flatten().min();
-        let next = next.unwrap_or(LOOK_EVERY).min(LOOK_EVERY);
+        let next = next.unwrap_or(IDLE_MAX).min(IDLE_MAX);
         self.member.applied_beyond(applied, next).await;
     }
 

@@ -12,8 +12,8 @@ use codis_backup::capture::{ServerConnection, View};
 use codis_conventions::library::original;
 use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
+use codis_raft::node::{Job, JobError, Wake};
 use sha2::{Digest, Sha256};
-use tokio::time::sleep;
 
 use super::{Libraries, LibraryError, swap};
 
@@ -67,28 +67,44 @@ fn judge(found: &BTreeMap<u32, Digests>, known: &BTreeMap<u32, Digests>) -> (Vec
     (problems.collect(), rounds)
 }
 
-impl Libraries {
-    /// Compares the masters whenever this member leads.
-    pub(super) async fn compare(self: Arc<Self>) {
-        let mut standing = self.node.standing();
-        while standing.wait_for(|standing| standing.leads).await.is_ok() {
-            let (mut known, mut last_counts, mut rounds_left) = (BTreeMap::new(), Vec::new(), 0);
-            while standing.borrow().leads {
-                let counts = self.counts().await;
-                if counts == last_counts && rounds_left > 0 {
-                    rounds_left -= 1;
-                } else {
-                    let found = self.read_all(&counts, &known).await;
-                    let (problems, rounds) = judge(&found, &known);
-                    self.publish(problems);
-                    (known, last_counts, rounds_left) = (found, counts, rounds);
-                }
-                sleep(INTERVAL).await;
-            }
-            self.publish(Vec::new());
+/// Compares the libraries of the masters.
+pub(super) struct Compare {
+    libraries: Arc<Libraries>,
+    known: BTreeMap<u32, Digests>,
+    counts: Vec<(u32, u64, u64)>,
+    /// For how many passes equal counts make it needless to read the libraries.
+    rounds_left: u32,
+}
+
+impl Compare {
+    pub(super) fn new(libraries: Arc<Libraries>) -> Self {
+        Self { libraries, known: BTreeMap::new(), counts: Vec::new(), rounds_left: 0 }
+    }
+}
+
+impl Job for Compare {
+    const NAME: &'static str = "comparison of libraries";
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        let counts = self.libraries.counts().await;
+        if counts == self.counts && self.rounds_left > 0 {
+            self.rounds_left -= 1;
+        } else {
+            let found = self.libraries.read_all(&counts, &self.known).await;
+            let (problems, rounds) = judge(&found, &self.known);
+            self.libraries.publish(problems);
+            (self.known, self.counts, self.rounds_left) = (found, counts, rounds);
         }
+        Ok(Wake::after(INTERVAL))
     }
 
+    async fn end_term(&mut self) {
+        *self = Self::new(Arc::clone(&self.libraries));
+        self.libraries.publish(Vec::new());
+    }
+}
+
+impl Libraries {
     /// Each group with its numbers of libraries and functions; nothing if none can differ.
     async fn counts(&self) -> Vec<(u32, u64, u64)> {
         let poll = self.servers.polled();

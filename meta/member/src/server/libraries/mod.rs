@@ -21,7 +21,7 @@ use codis_conventions::reserved::ORDER_KEY;
 use codis_problems::{Problem, problem};
 use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
-use codis_raft::node::Node;
+use codis_raft::node::{Job, JobError, Node, Wake};
 use codis_reconcile::{Operations, Polled};
 use codis_service::backoff::Backoff;
 use codis_state::compatibility::Compatibility;
@@ -31,7 +31,6 @@ use codis_state::settings::{self, Setting};
 use codis_state::version::V6;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 use tonic::Status;
 
 use super::link::Links;
@@ -112,6 +111,44 @@ fn masters(data: &pb::State) -> BTreeMap<u32, String> {
     ready.filter_map(|group| Some((group.id, group.servers.first()?.address.clone()))).collect()
 }
 
+/// Adds checks to the libraries that may have changed.
+struct AddChecks(Arc<Libraries>);
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot add checks to functions of group {group}: {why}")]
+struct ChecksNotAdded {
+    group: u32,
+    why: String,
+}
+
+impl Job for AddChecks {
+    const NAME: &'static str = "checks of functions";
+    const BACKOFF: Backoff = Backoff::new(INTERVAL, BACKOFF_MAX);
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        let mut failure = None;
+        for (group, fingerprint) in self.0.due().await {
+            let libraries = Arc::clone(&self.0);
+            // A task of its own, because a swap that is cancelled may undo a client's change.
+            let examined = tokio::spawn(async move {
+                let (mut examined, guards_copies) =
+                    (Examined::default(), fingerprint.guards_copies);
+                match libraries.examine(group, guards_copies, &mut examined.unchecked).await {
+                    // The same plain code may be loaded again before a poll has seen the checks.
+                    Ok(true) => {}
+                    Ok(false) => examined.fingerprint = Some(fingerprint),
+                    Err(error) => examined.failure = Some(error.to_string()),
+                }
+                examined
+            });
+            let examined = examined.await?;
+            failure = failure.or(examined.failure.clone().map(|why| ChecksNotAdded { group, why }));
+            self.0.examined.lock().insert(group, examined);
+        }
+        failure.map_or(Ok(Wake::after(INTERVAL)), |failure| Err(failure.into()))
+    }
+}
+
 impl Libraries {
     /// Starts the job. It runs until `tasks` is dropped.
     pub(super) fn start(
@@ -128,8 +165,8 @@ impl Libraries {
             examined: Mutex::default(),
             differences: Mutex::default(),
         });
-        tasks.spawn(Arc::clone(&libraries).run());
-        tasks.spawn(Arc::clone(&libraries).compare());
+        tasks.spawn(node.clone().drive(AddChecks(Arc::clone(&libraries))));
+        tasks.spawn(node.clone().drive(differences::Compare::new(Arc::clone(&libraries))));
         libraries
     }
 
@@ -165,34 +202,6 @@ impl Libraries {
             group.unchecked.as_ref().is_some_and(|all| all.get(&name).is_none_or(is_harmless))
         };
         report.doubt() == ScriptDoubt::PlainLibrary && self.examined.lock().values().all(has_checks)
-    }
-
-    async fn run(self: Arc<Self>) {
-        let (mut standing, mut backoff) =
-            (self.node.standing(), Backoff::new(INTERVAL, BACKOFF_MAX));
-        while standing.wait_for(|standing| standing.leads).await.is_ok() {
-            let mut has_failed = false;
-            for (group, fingerprint) in self.due().await {
-                let mut examined = Examined::default();
-                match self.examine(group, fingerprint.guards_copies, &mut examined.unchecked).await
-                {
-                    // The same plain code may be loaded again before a poll has seen the checks.
-                    Ok(true) => {}
-                    Ok(false) => examined.fingerprint = Some(fingerprint),
-                    Err(error) => examined.failure = Some(error.to_string()),
-                }
-                let failure = examined.failure.clone();
-                has_failed |= failure.is_some();
-                let last = self.examined.lock().insert(group, examined).and_then(|it| it.failure);
-                if let Some(error) = failure.filter(|failure| last.as_ref() != Some(failure)) {
-                    tracing::warn!("cannot add checks to functions of group {group}: {error}");
-                }
-            }
-            if !has_failed {
-                backoff.reset();
-            }
-            sleep(if has_failed { backoff.failed() } else { INTERVAL }).await;
-        }
     }
 
     /// The groups whose libraries may have changed. Forgets those that have none.

@@ -1,4 +1,4 @@
-//! The leader's loop: it observes the pool, asks the rules, and takes their steps.
+//! The leader's job: it observes the pool, asks the rules, and takes their steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,13 +7,13 @@ use api::admin_server::Admin as _;
 use codis_problems::problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_raft::node::{ChangeError, unix_ms};
-use codis_reconcile::{Machines, Member, Reset};
+use codis_raft::node::{ChangeError, Job, JobError, Wake, unix_ms};
+use codis_reconcile::{Machines, Reset};
 use codis_state::{State, goal};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use pb::command::Change;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tonic::Request;
 
 use super::world::{Condition, Looks, Step, SyncBudget, World};
@@ -53,32 +53,41 @@ struct Memory {
     tried: Vec<(Step, Instant, Option<String>)>,
 }
 
-/// Runs for as long as the member serves.
-pub(crate) async fn drive(services: Services) {
-    let mut memory = Memory::default();
-    while let Ok(serving) = services.begun() {
-        let applied = serving.node.applied();
-        let is_stopping = serving.servers.polled().values().any(|it| it.last.is_stopping());
-        let data = match leads(&serving) {
-            true => {
-                serving.node.read_stale(move |it| with_work(it, is_stopping)).await.ok().flatten()
-            }
-            false => None,
-        };
-        let pause = match data {
-            Some(data) => pass(&services, &serving, &data, &mut memory).await,
-            None => {
-                (memory, *serving.shape.lock()) = Default::default();
-                PAUSE_IDLE
-            }
-        };
-        sleep(PAUSE_MIN).await;
-        Member::applied_beyond(&serving.node, applied, pause).await;
+/// Takes the steps of the goal and of the pool.
+pub(crate) struct Reshape {
+    services: Services,
+    memory: Memory,
+}
+
+impl Reshape {
+    pub(crate) fn new(services: Services) -> Self {
+        Self { services, memory: Memory::default() }
     }
 }
 
-fn leads(serving: &Serving) -> bool {
-    serving.node.standing().borrow().leads
+impl Job for Reshape {
+    const NAME: &'static str = "plans and spares";
+
+    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+        let mut max = PAUSE_IDLE;
+        if let Ok(serving) = self.services.begun() {
+            let is_stopping = serving.servers.polled().values().any(|it| it.last.is_stopping());
+            match serving.node.read_stale(move |it| with_work(it, is_stopping)).await {
+                Ok(Some(data)) => {
+                    max = pass(&self.services, &serving, &data, &mut self.memory).await
+                }
+                _ => self.end_term().await,
+            }
+        }
+        Ok(Wake { min: PAUSE_MIN, max })
+    }
+
+    async fn end_term(&mut self) {
+        self.memory = Memory::default();
+        if let Ok(serving) = self.services.begun() {
+            *serving.shape.lock() = Findings::default();
+        }
+    }
 }
 
 /// The state, if the rules can have something to do.
@@ -183,7 +192,6 @@ async fn run(
     let mut results = Vec::new();
     for step in changes {
         let result = match &step {
-            _ if !leads(serving) => return results,
             Step::Change(change) => match make(serving, change.clone(), epoch).await {
                 // The next pass decides again.
                 Err(ChangeError::Refused(it)) if it.code == pb::RefusalCode::EpochConflict => break,

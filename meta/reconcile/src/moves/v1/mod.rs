@@ -24,7 +24,8 @@ use super::link::CALL_MAX;
 use super::plan::{self, GroupMaster, Rules};
 use super::trouble::Trouble;
 use super::walk::{Page, Walk};
-use super::{LOOK_EVERY, Lost, Member, Mover, Servers};
+use super::{Lost, Member, Mover, Servers};
+use crate::leader::member::IDLE_MAX;
 use crate::redis::marks::FORGET_V1;
 use codis_client::{Net, request};
 use migrate::Way;
@@ -111,7 +112,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             } else if !std::mem::replace(&mut is_tidy, true) {
                 self.forget_v1().await;
             }
-            self.member.applied_beyond(applied, LOOK_EVERY).await;
+            self.member.applied_beyond(applied, IDLE_MAX).await;
         }
     }
 
