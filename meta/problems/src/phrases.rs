@@ -1,6 +1,24 @@
 //! The texts that members send and that are no problems: code, arguments, English and Chinese.
 
 table! { ();
+    // Running operations: see `meta/state/src/operations`.
+    OperationPromotion { server, group } "the promotion of {server} in group {group}" "组 {group} 中 {server} 的提升";
+    OperationFailover { server, group } "the failover to {server} in group {group}" "组 {group} 向 {server} 的故障转移";
+    OperationSync { server, group } "the sync of {server} in group {group}" "组 {group} 中 {server} 的同步";
+    OperationMove { slots, group, target }
+        "the move of slots {slots} from group {group} to group {target}" "槽位 {slots} 从组 {group} 到组 {target} 的迁移";
+    OperationSweep { group } "the removal of old copies from group {group}" "组 {group} 中旧副本的清理";
+    OperationRules {} "the change of placement rules" "放置规则的变更";
+    OperationRulesSweep { groups }
+        "the removal of keys that other placement rules have left in group {groups}"
+        "组 {groups} 中其他放置规则遗留键的清理";
+    OperationPlan {} "the plan of create, scale or apply" "create、scale 或 apply 的计划";
+    OperationRecovery { count }
+        "the search for the owners of {count} slots that are in doubt since the restore"
+        "恢复后 {count} 个归属不明槽位的查证";
+    OperationSwitchover {} "the switchover to the standby" "向备用集群的切换";
+    OperationBackup { url } "the backup to {url}" "到 {url} 的备份";
+
     // The history: see `describe` in `meta/state/src/changes.rs`.
     ProductCreated { name } "the product {name} is created" "产品 {name} 已创建";
     GroupCreated { group } "group {group} is created" "组 {group} 已创建";

@@ -12,9 +12,10 @@
 //! on both groups, so the only step that it can take is to be done.
 
 use super::limits::SLOT_COUNT;
+use super::operations::{self, Kind, Scope, Wanted};
 use super::refusal::Refusal;
 use super::settings::{self, Setting};
-use super::{barrier, groups, identity, placement_rules, promotion, slots, sweeps, text, version};
+use super::{barrier, groups, identity, slots, sweeps, text, version};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -53,29 +54,11 @@ pub fn has_copies_at(slot: &pb::Slot, group: u32) -> bool {
     has_copies(slot) && slot.action.as_ref().is_some_and(|action| action.target == group)
 }
 
-/// Refuses while a slot that moves to or from the group is at its barrier.
-pub(super) fn refuse_preparing(data: &pb::State, group: u32) -> Result<(), Refusal> {
-    let touches = |slot: &pb::Slot| {
-        slot.group == group || slot.action.as_ref().is_some_and(|action| action.target == group)
-    };
-    slots::refuse_where(
-        data,
-        0..=SLOT_COUNT - 1,
-        Code::SlotBusy,
-        |slot| is_preparing(slot) && touches(slot),
-        |found| {
-            format!(
-                "slots of group {group} that are about to move: {found}: try again in a moment, or \
-                 cancel their actions"
-            )
-        },
-    )
-}
-
 /// A slot and the group that it moves to.
 type Move = (usize, u32);
 
 pub(super) fn create(data: &mut pb::State, change: &pb::SlotActionCreate) -> Result<(), Refusal> {
+    operations::admit_beside(data, Wanted::Move, Kind::Recovery)?;
     let moves = match change.moves.is_empty() {
         true => moves_of_range(data, change)?,
         false => named_moves(data, &change.moves)?,
@@ -139,15 +122,9 @@ fn refuse_elsewhere(
     target: u32,
 ) -> Result<(), Refusal> {
     refuse_offline(data, slots.clone())?;
-    slots::refuse_where(
-        data,
-        slots,
-        Code::SlotBusy,
-        |slot| slot.action.as_ref().is_some_and(|action| action.target != target),
-        |found| {
-            format!("slots that move to another group: {found}: wait for them to finish, or cancel")
-        },
-    )
+    let goes_there = |slot: &usize| data.slots[*slot].action.iter().any(|it| it.target == target);
+    let others = Scope::default().with_slots(slots.filter(|slot| !goes_there(slot)));
+    operations::admit(data, Wanted::Move, &others)
 }
 
 fn refuse_offline(data: &pb::State, slots: impl IntoIterator<Item = usize>) -> Result<(), Refusal> {
@@ -164,13 +141,7 @@ fn refuse_offline(data: &pb::State, slots: impl IntoIterator<Item = usize>) -> R
 fn named_moves(data: &pb::State, moves: &[pb::SlotMove]) -> Result<Vec<Move>, Refusal> {
     let chosen = distinct(moves.iter().map(|one| one.slot))?;
     refuse_offline(data, chosen.iter().copied())?;
-    slots::refuse_where(
-        data,
-        chosen.iter().copied(),
-        Code::SlotBusy,
-        |slot| slot.action.is_some(),
-        |found| format!("slots that have an action: {found}: wait for it to finish, or cancel it"),
-    )?;
+    operations::admit(data, Wanted::Move, &Scope::default().with_slots(chosen))?;
     for pb::SlotMove { slot, from, target } in moves {
         let group = data.slots[*slot as usize].group;
         Refusal::unless(group == *from, Code::EpochConflict, || {
@@ -355,26 +326,29 @@ pub(super) fn check_targets(
 
 /// Refuses if moves are paused, or if one of the groups concerned does not allow them now.
 pub(super) fn check_groups(data: &pb::State, chosen: &BTreeSet<usize>) -> Result<(), Refusal> {
-    placement_rules::refuse_busy(data)?;
-    let paused = settings::flag(data, Setting::MigrationDisabled);
-    Refusal::unless(!paused, Code::ActionsPaused, || {
-        "slot actions are paused: resume them (migration_disabled = false)".into()
-    })?;
+    operations::start(data, Wanted::Move, &Scope::default())?;
+    refuse_paused(data)?;
     let ends = |slot: &usize| {
         let slot = &data.slots[*slot];
         [slot.group, slot.action.as_ref().map_or(0, |action| action.target)]
     };
-    refuse_unstable(data, &chosen.iter().flat_map(ends).collect())
+    refuse_unstable(data, Wanted::Move, &chosen.iter().flat_map(ends).collect())
+}
+
+pub(super) fn refuse_paused(data: &pb::State) -> Result<(), Refusal> {
+    Refusal::unless(!settings::flag(data, Setting::MigrationDisabled), Code::ActionsPaused, || {
+        "moves of keys are paused: resume them (migration_disabled = false)".into()
+    })
 }
 
 /// Refuses to move keys between groups whose master is changing, or that have a server twice.
-pub(super) fn refuse_unstable(data: &pb::State, concerned: &BTreeSet<u32>) -> Result<(), Refusal> {
-    for id in concerned {
-        let group = groups::get(data, *id)?;
-        if promotion::parks(group) {
-            groups::refuse_promoting(group)?;
-        }
-    }
+pub(super) fn refuse_unstable(
+    data: &pb::State,
+    wanted: Wanted,
+    concerned: &BTreeSet<u32>,
+) -> Result<(), Refusal> {
+    concerned.iter().try_for_each(|id| groups::get(data, *id).map(drop))?;
+    operations::start(data, wanted, &Scope::of_groups(concerned.iter().copied()))?;
     identity::refuse_twins(data, concerned)
 }
 

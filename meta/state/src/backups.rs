@@ -1,6 +1,7 @@
 //! Backups of the data: the schedule, the order for a single one, and the results.
 
 use super::limits::TEXT_BYTES_MAX;
+use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
 use super::{text, version};
 use codis_proto::meta::v1 as pb;
@@ -80,11 +81,7 @@ pub(super) fn order(data: &mut pb::State, change: &pb::BackupOrder) -> Result<()
     check_version(data)?;
     check_url(&change.url)?;
     Refusal::unless(change.id != 0, Code::Malformed, || "a backup's id must not be 0".into())?;
-    let running = data.backups.as_ref().and_then(|backups| backups.ordered.as_ref());
-    if let Some(pb::BackupOrder { url, .. }) = running {
-        let message = format!("a backup to {url} is being made: wait until it has ended");
-        return Err(Refusal::new(Code::LimitReached, message));
-    }
+    operations::admit(data, Wanted::Backup, &Scope::default())?;
     data.backups.get_or_insert_default().ordered = Some(change.clone());
     Ok(())
 }

@@ -29,9 +29,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::GroupSetWriteAcks(change) => groups::set_write_acks(data, change),
         Change::SlotsAssign(change) => slots::assign(data, change),
         Change::SlotsOffline(change) => slots::offline(data, change),
-        Change::SlotActionCreate(change) => {
-            recovery::refuse_doubt(data).and_then(|()| actions::create(data, change))
-        }
+        Change::SlotActionCreate(change) => actions::create(data, change),
         // Otherwise the leader would queue the moves again.
         Change::SlotActionCancel(change) => {
             actions::cancel(data, change).map(|()| goal::give_up(data))
@@ -61,9 +59,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::BackupSchedule(change) => backups::schedule(data, change, now),
         Change::BackupOrder(change) => backups::order(data, change),
         Change::BackupResult(change) => backups::ended(data, change),
-        Change::GoalSet(change) => {
-            recovery::refuse_doubt(data).and_then(|()| goal::set(data, change))
-        }
+        Change::GoalSet(change) => goal::set(data, change),
         Change::GoalCancel(_) => goal::cancel(data),
         Change::GoalReached(change) => goal::reached(data, change),
         Change::SpareAdd(change) => spares::add(data, change),

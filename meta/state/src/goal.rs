@@ -2,6 +2,7 @@
 
 use super::address::{self, Kind};
 use super::limits::{GROUP_ID_MAX, NAME_BYTES_MAX, SPARES_MAX};
+use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
 use super::{groups, placement_rules, server_settings, settings, spares, text, version};
 use codis_proto::meta::v1 as pb;
@@ -36,6 +37,7 @@ pub fn leave_of<'a>(goal: &'a pb::Goal, group: u32, address: &str) -> Option<&'a
 }
 
 pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refusal> {
+    operations::admit(data, Wanted::Plan, &Scope::default())?;
     version::need(data, version::V4, "the shape of the product cannot be declared")?;
     let mut goal = change.goal.clone().unwrap_or_default();
     if data.version < version::V5 {

@@ -2,6 +2,7 @@
 
 use super::address::{self, Kind};
 use super::limits::{GROUP_ID_MAX, GROUP_SERVERS_MAX, NAME_BYTES_MAX, WRITE_ACKS_MAX};
+use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
 use super::{goal, identity, pairing, slots, spares, sync, text, version};
 use codis_conventions::text::count;
@@ -49,10 +50,9 @@ pub(super) fn find(data: &pb::State, address: &str) -> Option<(u32, usize)> {
     })
 }
 
-pub(super) fn refuse_promoting(group: &pb::Group) -> Result<(), Refusal> {
-    Refusal::unless(group.promotion.is_none(), Code::PromotionUnderWay, || {
-        format!("group {}'s master is being changed: wait for it to finish", group.id)
-    })
+/// Refuses while the servers of a group must stay as they are.
+pub(super) fn admit_edit(data: &pb::State, group: u32) -> Result<(), Refusal> {
+    operations::admit(data, Wanted::Servers, &Scope::of_groups([group]))
 }
 
 /// The number of slots that are on the group or moving to it.
@@ -77,7 +77,7 @@ pub(super) fn create(data: &mut pb::State, change: &pb::GroupCreate) -> Result<(
 
 pub(super) fn remove(data: &mut pb::State, change: &pb::GroupRemove) -> Result<(), Refusal> {
     let group = get(data, change.group)?;
-    refuse_promoting(group)?;
+    admit_edit(data, group.id)?;
     refuse_in_use(data, group.id)?;
     Refusal::unless(group.servers.is_empty(), Code::GroupNotEmpty, || {
         let servers = group.servers.iter().map(|server| server.address.as_str());
@@ -108,7 +108,7 @@ pub(super) fn add_server(data: &mut pb::State, change: &pb::ServerAdd) -> Result
     let address = address::canonical(&change.address, Kind::TcpOrPath)?;
     text::check_text("data center", &change.datacenter, NAME_BYTES_MAX)?;
     let group = get(data, change.group)?;
-    refuse_promoting(group)?;
+    admit_edit(data, group.id)?;
     refuse_taken(data, &address)?;
     identity::refuse_known(data, &address, &change.run_id)?;
     Refusal::unless(group.servers.len() < GROUP_SERVERS_MAX, Code::LimitReached, || {
@@ -147,7 +147,7 @@ pub(super) fn remove_server(
     let address = address::canonical(&change.address, Kind::TcpOrPath)?;
     let group = get(data, change.group)?;
     let position = position(group, &address)?;
-    refuse_promoting(group)?;
+    admit_edit(data, group.id)?;
     if position == 0 && group.servers.len() > 1 && pairing::is_standby(data) {
         get_mut(data, change.group).servers.remove(0);
         return pairing::lose_reader(data, change.group);
@@ -177,7 +177,7 @@ pub(super) fn set_address(
     version::need(data, version::V4, "the address of a server cannot be changed")?;
     let (id, position) = sync::place(data, &change.address)?;
     let new = address::canonical(&change.new_address, Kind::TcpOrPath)?;
-    refuse_promoting(get(data, id)?)?;
+    admit_edit(data, id)?;
     refuse_taken(data, &new)?;
     Refusal::whole(data, |data| {
         let server = &mut get_mut(data, id).servers[position];

@@ -192,7 +192,7 @@ pub(super) fn found(data: &mut pb::State, change: &pb::ServerFound) -> Result<()
         || format!("{known_as} is not known as the process that answers at {address}"),
     )?;
     for (group, _) in [own].into_iter().chain(other) {
-        groups::refuse_promoting(&data.groups[&group])?;
+        groups::admit_edit(data, group)?;
     }
     if *keeps_place {
         exchange(data, own, address, other);

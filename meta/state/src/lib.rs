@@ -7,8 +7,8 @@
 //! Start with `apply.rs`, which turns the bytes of a command into its outcome. [`changes`] lists
 //! all changes; each has its rule in the file of its subject, such as `groups.rs`. [`invariants`]
 //! lists what holds between changes. [`topology`] is the part of the state that proxies see.
-//! `retries.rs` remembers requests for retries. Nothing here depends on Raft, connections or
-//! threads.
+//! [`operations`] lists what is running, and decides what may happen beside it. `retries.rs`
+//! remembers requests for retries. Nothing here depends on Raft, connections or threads.
 //!
 //! **A committed log entry means the same for ever.** The rules of a released [cluster
 //! version](version) never change. A new or different rule applies from a new version on.
@@ -30,6 +30,7 @@ pub mod limits;
 pub mod losses;
 mod members;
 mod old_versions;
+pub mod operations;
 pub mod own_replicas;
 pub mod pairing;
 pub mod placement;

@@ -19,9 +19,9 @@ use pb::placement_change::Phase;
 use pb::slot_action::{Copying, Pending};
 
 use crate::limits::SLOT_COUNT;
+use crate::operations::{self, Kind, Scope, Wanted};
 use crate::placement;
 use crate::refusal::Refusal;
-use crate::settings::{self, Setting};
 use crate::{actions, barrier, text};
 
 /// The maximum number of rules.
@@ -42,38 +42,6 @@ fn phase(data: &pb::State) -> Option<&Phase> {
 /// Whether the requests of all slots are held back for a change of rules.
 pub(super) fn is_preparing(data: &pb::State) -> bool {
     matches!(phase(data), Some(Phase::Preparing(_)))
-}
-
-/// Refuses while servers may have keys in places where the rules do not expect them.
-pub(super) fn refuse_busy(data: &pb::State) -> Result<(), Refusal> {
-    refuse_copying(data)?;
-    let left = data.placement.as_ref().map_or(&[][..], |placement| &placement.leftovers_at);
-    Refusal::unless(left.is_empty(), Code::PlacementBusy, || {
-        let groups: Vec<String> = left.iter().map(u32::to_string).collect();
-        format!(
-            "keys that other placement rules have left are still being removed from these groups: \
-             {}: wait until that has finished. If a group is lost for good, take its slots offline \
-             and remove its servers",
-            text::some_of(groups.iter().map(String::as_str))
-        )
-    })
-}
-
-/// Refuses while keys are being copied for new rules.
-pub(super) fn refuse_copying(data: &pb::State) -> Result<(), Refusal> {
-    let is_copying = matches!(phase(data), Some(Phase::Copying(_) | Phase::Preparing(_)));
-    Refusal::unless(!is_copying, Code::PlacementBusy, || {
-        "keys are being copied for other placement rules: wait for the end (codis-admin placement \
-         list), or cancel it"
-            .into()
-    })
-}
-
-/// Refuses while all requests are held back for new rules.
-pub(super) fn refuse_preparing(data: &pb::State) -> Result<(), Refusal> {
-    Refusal::unless(!is_preparing(data), Code::PlacementBusy, || {
-        "placement rules are about to take effect: try again in a moment".into()
-    })
 }
 
 /// Rules in which each whole database has this pattern: that for proxies, or none.
@@ -140,16 +108,11 @@ pub(super) fn begin(data: &mut pb::State, rules: &[pb::PlacementRule]) -> Result
 
 pub(super) fn edit(data: &mut pb::State, change: &pb::PlacementEdit) -> Result<(), Refusal> {
     let mut placement = of(data);
-    let is_pending = |change: &pb::PlacementChange| matches!(change.phase, Some(Phase::Pending(_)));
     if change.remove.is_empty() && change.add.is_empty() {
         return cancel(data, placement);
     }
     let waiting = placement.change.take();
-    Refusal::unless(waiting.as_ref().is_none_or(is_pending), Code::PlacementBusy, || {
-        "a change of placement rules is already in progress: wait for the end (codis-admin \
-         placement list), or cancel it"
-            .into()
-    })?;
+    operations::admit_beside(data, Wanted::Rules, Kind::Rules)?;
     let refuses_script_keys = waiting.as_ref().is_some_and(|it| it.refuses_script_keys);
     let mut rules = waiting.map_or_else(|| placement.rules.clone(), |waiting| waiting.rules);
     for rule in &change.remove {
@@ -176,7 +139,7 @@ pub(super) fn edit(data: &mut pb::State, change: &pb::PlacementEdit) -> Result<(
         })?;
         placement.rules = rules;
     } else if rules != placement.rules {
-        super::recovery::refuse_doubt(data)?;
+        operations::admit(data, Wanted::Rules, &Scope::default())?;
         let phase = Some(Phase::Pending(Pending {}));
         placement.change =
             Some(pb::PlacementChange { rules, phase, refuses_script_keys, ..Default::default() });
@@ -280,18 +243,9 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::PlacementAdvance) -> Re
 
 /// Refuses while other operations change where keys are.
 fn check_calm(data: &pb::State) -> Result<(), Refusal> {
-    let paused = settings::flag(data, Setting::MigrationDisabled);
-    Refusal::unless(!paused, Code::ActionsPaused, || {
-        "moves of keys are paused: resume them (migration_disabled = false)".into()
-    })?;
-    let moves = |slot: &pb::Slot| actions::has_copies(slot) || !slot.leftovers_at.is_empty();
-    let leftovers = data.placement.as_ref().is_some_and(|all| !all.leftovers_at.is_empty());
-    Refusal::unless(!leftovers && !data.slots.iter().any(moves), Code::SlotBusy, || {
-        "slots are moving, or their leftover keys are still being removed: wait until that has \
-         finished"
-            .into()
-    })?;
-    actions::refuse_unstable(data, &groups_with_slots(data))
+    actions::refuse_paused(data)?;
+    operations::start(data, Wanted::Rules, &Scope::default())?;
+    actions::refuse_unstable(data, Wanted::Rules, &groups_with_slots(data))
 }
 
 /// Records that a group no longer has keys from earlier rules.

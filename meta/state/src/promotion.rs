@@ -13,9 +13,10 @@
 //! `codis-reconcile`.
 
 use super::address::{self, Kind};
+use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
 use super::version::{V3, V4};
-use super::{actions, barrier, groups, identity, losses, placement_rules, sync, text};
+use super::{actions, barrier, groups, identity, losses, placement_rules, text};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -39,9 +40,8 @@ pub fn fenced_groups(id: u32, promotion: &pb::Promotion) -> BTreeSet<u32> {
     }
 }
 
-/// The position of the replica to promote, in a group that has no promotion yet.
+/// The position of the replica to promote.
 fn position_of_target(group: &pb::Group, target: &str) -> Result<usize, Refusal> {
-    groups::refuse_promoting(group)?;
     let position = groups::position(group, target)?;
     Refusal::unless(position != 0, Code::ServerIsMaster, || {
         format!("{target} is already the master of group {}: name a replica", group.id)
@@ -52,13 +52,12 @@ fn position_of_target(group: &pb::Group, target: &str) -> Result<usize, Refusal>
 pub(super) fn begin(data: &mut pb::State, change: &pb::GroupPromoteBegin) -> Result<(), Refusal> {
     let target = address::canonical(&change.target, Kind::TcpOrPath)?;
     let group = groups::get(data, change.group)?;
+    groups::admit_edit(data, group.id)?;
     let position = position_of_target(group, &target)?;
-    sync::refuse_running(group)?;
     Refusal::unless(group.servers[position].sync.is_none(), Code::SyncUnderWay, || {
         format!("{target} is waiting for a sync: wait for it to finish, or promote another replica")
     })?;
-    actions::refuse_preparing(data, group.id)?;
-    placement_rules::refuse_preparing(data)?;
+    operations::admit(data, Wanted::Promotion, &Scope::of_groups([group.id]))?;
     identity::refuse_twins(data, &[group.id].into())?;
     let previous = group.servers[0].address.clone();
     // Proxies see the lock, so this change creates the next epoch.
@@ -77,6 +76,7 @@ pub(super) fn begin_failover(
 ) -> Result<(), Refusal> {
     let target = address::canonical(&change.target, Kind::TcpOrPath)?;
     let group = groups::get(data, change.group)?;
+    operations::admit(data, Wanted::Failover, &Scope::of_groups([group.id]))?;
     let position = position_of_target(group, &target)?;
     identity::refuse_twin(data, &target)?;
     let donor = if data.version >= V3 { change.donor.clone() } else { String::new() };

@@ -42,19 +42,6 @@ pub fn is_unconfirmed(data: &pb::State, group: u32) -> bool {
     data.restored.as_ref().is_some_and(doubts)
 }
 
-/// Refuses changes that would take slots in doubt for empty ones.
-///
-/// # Errors
-/// Some slots are in doubt.
-pub fn refuse_doubt(data: &pb::State) -> Result<(), Refusal> {
-    let count = in_doubt(data).len();
-    Refusal::unless(count == 0, Code::SlotBusy, || {
-        format!(
-            "the owners of {count} slots are in doubt since the restore: see `codis-admin status`"
-        )
-    })
-}
-
 /// Whether a topology of this epoch is from the lost group, and newer than all that were found.
 fn is_newer(restored: &pb::Restored, epoch: u64) -> bool {
     restored.found_epoch < epoch && epoch < restored.epoch
@@ -329,8 +316,11 @@ pub(super) fn choose(data: &mut pb::State, slots: impl IntoIterator<Item = u32>)
 
 pub(super) fn recover(data: &mut pb::State, change: &pb::SlotsRecover) -> Result<(), Refusal> {
     version::need(data, V5, "slots cannot be recovered")?;
+    let mut admitted = BTreeSet::new();
     for (slot, group) in &change.owners {
-        groups::refuse_promoting(groups::get_with_master(data, *group)?)?;
+        if admitted.insert(groups::get_with_master(data, *group)?.id) {
+            groups::admit_edit(data, *group)?;
+        }
         Refusal::unless(in_doubt(data).contains(slot), Code::SlotOwned, || {
             format!("slot {slot} is not in doubt: see the list of slots")
         })?;

@@ -2,6 +2,7 @@
 //! `actions.rs`.
 
 use super::limits::SLOT_COUNT;
+use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
 use super::{groups, identity, placement_rules, recovery, text};
 use codis_proto::meta::v1 as pb;
@@ -40,23 +41,11 @@ pub(super) fn refuse_where(
     })
 }
 
-fn refuse_busy(data: &pb::State, slots: RangeInclusive<usize>) -> Result<(), Refusal> {
-    refuse_where(
-        data,
-        slots,
-        Code::SlotBusy,
-        |slot| slot.action.is_some(),
-        |found| format!("slots with an action: {found}: wait for it to finish, or cancel it"),
-    )
-}
-
 pub(super) fn assign(data: &mut pb::State, change: &pb::SlotsAssign) -> Result<(), Refusal> {
     let slots = indices(change.slots.as_ref())?;
     let id = change.group;
-    groups::refuse_promoting(groups::get_with_master(data, id)?)?;
-    refuse_busy(data, slots.clone())?;
-    // Keys that were placed by other rules would be mistaken for keys of these slots.
-    placement_rules::refuse_busy(data)?;
+    groups::get_with_master(data, id)?;
+    operations::admit(data, Wanted::Assign, &Scope::of_groups([id]).with_slots(slots.clone()))?;
     identity::refuse_twins(data, &[id].into())?;
     refuse_where(
         data,
@@ -82,9 +71,7 @@ pub(super) fn assign(data: &mut pb::State, change: &pb::SlotsAssign) -> Result<(
 
 pub(super) fn offline(data: &mut pb::State, change: &pb::SlotsOffline) -> Result<(), Refusal> {
     let slots = indices(change.slots.as_ref())?;
-    refuse_busy(data, slots.clone())?;
-    // Leftovers do not matter: they are found by the groups that the slots had before.
-    placement_rules::refuse_copying(data)?;
+    operations::admit(data, Wanted::Offline, &Scope::default().with_slots(slots.clone()))?;
     recovery::choose(data, slots.clone().map(|slot| slot as u32));
     data.slots[slots].iter_mut().for_each(|slot| slot.group = 0);
     Ok(())

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use codis_proto::meta::v1 as pb;
 
+use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
-use super::{actions, groups, placement_rules, script_keys, slots, version};
+use super::{actions, groups, script_keys, slots, version};
 
 /// How many sweeps a group remembers. Those of one hour between the same servers count as one.
 ///
@@ -101,7 +102,7 @@ pub fn undone(
 pub(super) fn undo(data: &mut pb::State, change: &pb::SweepsUndone) -> Result<(), Refusal> {
     version::need(data, version::V4, "old copies cannot be removed again")?;
     groups::get(data, change.group)?;
-    placement_rules::refuse_busy(data)?;
+    operations::admit(data, Wanted::Sweep, &Scope::default())?;
     let handed = |(slot, receipt): (u32, Option<&pb::Receipt>)| {
         (slot as usize, receipt.map(|_| last_receipt(data, slot)))
     };

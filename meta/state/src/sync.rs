@@ -5,6 +5,7 @@
 //! copy.
 
 use super::address::{self, Kind};
+use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
 use super::version::V5;
 use super::{groups, identity, text};
@@ -46,7 +47,7 @@ fn phase(
 pub(super) fn begin(data: &mut pb::State, change: &pb::GroupSyncBegin) -> Result<(), Refusal> {
     let at = place(data, &change.address)?;
     let group = &data.groups[&at.0];
-    groups::refuse_promoting(group)?;
+    operations::admit(data, Wanted::Sync, &Scope::of_groups([at.0]))?;
     Refusal::unless(at.1 != 0, Code::ServerIsMaster, || {
         format!("{} is the master of group {}: only a replica can be synced", change.address, at.0)
     })?;
@@ -74,28 +75,13 @@ pub(super) fn begin(data: &mut pb::State, change: &pb::GroupSyncBegin) -> Result
 
 pub(super) fn advance(data: &mut pb::State, change: &pb::GroupSyncAdvance) -> Result<(), Refusal> {
     let at = phase(data, &change.address, change.order, false)?;
-    let group = &data.groups[&at.0];
-    groups::refuse_promoting(group)?;
-    refuse_running(group)?;
+    let scope = Scope::of_groups([at.0]);
+    operations::admit(data, Wanted::Sync, &scope)?;
+    operations::start(data, Wanted::Sync, &scope)?;
     identity::refuse_twins(data, &[at.0].into())?;
     server_mut(data, at).sync = Some(pb::Sync { order: change.order, running: true });
     groups::get_mut(data, at.0).sync_steps += 1;
     Ok(())
-}
-
-/// Refuses while a server of the group is being synced.
-pub(super) fn refuse_running(group: &pb::Group) -> Result<(), Refusal> {
-    let running = |server: &&pb::Server| server.sync.as_ref().is_some_and(|sync| sync.running);
-    match group.servers.iter().find(running) {
-        None => Ok(()),
-        Some(server) => Err(Refusal::new(
-            Code::SyncUnderWay,
-            format!(
-                "{} of group {} is being synced: wait for it to finish",
-                server.address, group.id
-            ),
-        )),
-    }
 }
 
 pub(super) fn finish(data: &mut pb::State, change: &pb::GroupSyncFinish) -> Result<(), Refusal> {

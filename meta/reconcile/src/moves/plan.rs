@@ -7,6 +7,7 @@ use std::time::Duration;
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity::{self, Twins};
+use codis_state::operations::{self, Scope, Wanted};
 use codis_state::placement::Placement;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
 use codis_state::settings::{self, Setting};
@@ -238,8 +239,8 @@ impl Plan {
         let is_idle = |id: &u32| places.get(id).is_some_and(|place| !place.held);
         // Slots that are being copied finish before a change of placement rules. Others start after
         // it.
-        let turn = |one: &&SlotMove| rules.change.is_none() || one.copying;
-        let turn = |one: &&SlotMove| rules.leftovers_at.is_empty() && turn(one);
+        let awaits_rules = has_to_wait(state, Wanted::Move);
+        let turn = |one: &&SlotMove| one.copying || !awaits_rules;
         let waits = |one: &&SlotMove| {
             one.phase == Phase::Pending && is_idle(&one.source) && is_idle(&one.target) && turn(one)
         };
@@ -267,7 +268,7 @@ impl Plan {
                 leftovers: leftovers.remove(&source).unwrap_or_default(),
                 placement: Arc::clone(&placement),
                 past: past.clone().filter(|_| rules.leftovers_at.contains(&source)),
-                awaits_rules: rules.change.is_some() || !rules.leftovers_at.is_empty(),
+                awaits_rules,
                 order_last: state.order_last,
                 fence: state.fence_epoch,
                 moves,
@@ -346,11 +347,6 @@ impl Placing {
             order_last: state.order_last,
             fence: state.fence_epoch,
         };
-        let moves = |slot: &pb::Slot| {
-            let phase = slot.action.as_ref().and_then(|action| action.phase.as_ref());
-            !matches!(phase, None | Some(slot_action::Phase::Pending(_)))
-                || !slot.leftovers_at.is_empty()
-        };
         use pb::placement_change::Phase;
         Some(Placing {
             rules: next.rules.clone(),
@@ -360,7 +356,7 @@ impl Placing {
                 _ => 0,
             },
             copying: !matches!(next.phase, Some(Phase::Pending(_))),
-            waits: !all.leftovers_at.is_empty() || state.slots.iter().any(moves),
+            waits: has_to_wait(state, Wanted::Rules),
             has_doubts: !recovery::in_doubt(state).is_empty(),
             failure: next.failure.clone(),
             is_lenient: state.version >= V6
@@ -381,6 +377,12 @@ impl Placing {
             () => None,
         }
     }
+}
+
+/// Whether an operation holds this work up in all groups.
+fn has_to_wait(state: &pb::State, wanted: Wanted) -> bool {
+    let running = operations::running(state);
+    operations::awaited((state, &running), wanted, &Scope::default()).next().is_some()
 }
 
 /// Every slot with an action, in ascending order of the actions.

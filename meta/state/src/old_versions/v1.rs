@@ -82,7 +82,7 @@ pub(crate) fn write(change: &mut Change) -> Result<(), Refusal> {
 
 /// Refuses to leave version 1 while a barrier depends on its rules.
 pub(crate) fn refuse_barriers(data: &pb::State) -> Result<(), Refusal> {
-    data.groups.values().try_for_each(groups::refuse_promoting)?;
+    data.groups.keys().try_for_each(|group| groups::admit_edit(data, *group))?;
     Refusal::unless(!data.slots.iter().any(actions::is_preparing), Code::SlotBusy, || {
         "slots are at their barrier: try again in a moment".into()
     })

@@ -21,8 +21,9 @@ use pb::pairing_change::{Follow, Heard, Promote, Promoted, Step};
 
 use crate::address::{self, Kind};
 use crate::limits::NAME_BYTES_MAX;
+use crate::operations::{self, Scope, Wanted};
 use crate::refusal::Refusal;
-use crate::{goal, groups, identity, sync, text, version};
+use crate::{groups, identity, sync, text, version};
 
 pub(crate) use mirror::{is_changing, lose_reader};
 pub use mirror::{layout_of, owners};
@@ -86,7 +87,11 @@ pub(crate) fn refuse_unless_primary(data: &pb::State, change: &Change) -> Result
         _ => false,
     };
     let why = match phase(data) {
-        Phase::Yielding if changes_layout => "a switchover is under way: try again when it is over",
+        Phase::Yielding => {
+            let admit =
+                |wanted| operations::admit_beside(data, wanted, operations::Kind::Switchover);
+            return Wanted::of(change).map_or(Ok(()), admit);
+        }
         Phase::Standby | Phase::Promoting if changes_layout => {
             "this product is a standby, and takes its slots, rules and users from its primary: \
              make the change there"
@@ -120,7 +125,7 @@ pub(crate) fn change(data: &mut pb::State, change: &pb::PairingChange) -> Result
         Step::Incomplete(step) => mirror::note_incomplete(data, step),
         Step::BeginYield(_) => {
             in_phase(data, &[Phase::Primary], "only a primary can step down")?;
-            refuse_busy(data)?;
+            admit_switchover(data)?;
             get_mut(data).set_phase(Phase::Yielding);
             get_mut(data).failure.clear();
             Ok(())
@@ -191,24 +196,14 @@ fn check_peer(data: &pb::State, peer: &pb::Peer) -> Result<(), Refusal> {
     Err(Refusal::new(Code::StandbyPhase, message))
 }
 
-/// Refuses while the leader has work that needs masters.
-fn refuse_busy(data: &pb::State) -> Result<(), Refusal> {
-    let servers = || data.groups.values().flat_map(|group| &group.servers);
-    let rules_change = data.placement.as_ref().is_some_and(|it| it.change.is_some());
-    let why = if rules_change || data.slots.iter().any(|slot| slot.action.is_some()) {
-        "keys are moving: wait for the end, or cancel the moves"
-    } else if goal::running(data).is_some() {
-        "its shape is changing: wait for the end, or cancel the change"
-    } else if data.groups.values().any(|group| group.promotion.is_some()) {
-        "a master is being changed: try again in a moment"
-    } else if servers().any(|server| server.sync.is_some()) {
-        "a server is being synced: wait for the end"
-    } else if servers().any(|server| server.deposed.as_ref().is_some_and(|it| it.kept)) {
+/// Refuses while the product needs its masters.
+fn admit_switchover(data: &pb::State) -> Result<(), Refusal> {
+    operations::admit(data, Wanted::Switchover, &Scope::default())?;
+    let mut servers = data.groups.values().flat_map(|group| &group.servers);
+    let why = if servers.any(|server| server.deposed.as_ref().is_some_and(|it| it.kept)) {
         "a server is kept for writes that its master lacks: sync it, or remove it"
     } else if !data.sentinels.is_empty() {
         "it has sentinels, which would replace its masters: remove them"
-    } else if data.restored.as_ref().is_some_and(|it| !it.in_doubt.is_empty()) {
-        "slots are in doubt since a restore: settle them"
     } else {
         return Ok(());
     };
@@ -225,7 +220,7 @@ fn follow(data: &mut pb::State, step: &Follow) -> Result<(), Refusal> {
         let phases = [Phase::Primary, Phase::Standby, Phase::Deposed];
         in_phase(data, &phases, "only a product at rest can begin to follow")?;
     }
-    refuse_busy(data)?;
+    admit_switchover(data)?;
     if data.version >= version::V6 && !step.compatibility.is_empty() {
         let setting = (crate::compatibility::SETTING.to_owned(), step.compatibility.clone());
         crate::settings::set_values(data, &[setting].into())?;
@@ -307,7 +302,7 @@ fn check_moment(moment: &pb::Moment) -> Result<(), Refusal> {
 fn end_yield(data: &mut pb::State, last_writes: &pb::Moment) -> Result<(), Refusal> {
     in_phase(data, &[Phase::Yielding], "only a primary in a switchover can become its standby")?;
     check_moment(last_writes)?;
-    refuse_busy(data)?;
+    admit_switchover(data)?;
     let master = |group: &pb::Group| Some((group.id, group.servers.first()?.run_id.clone()));
     let runs = data.groups.values().filter_map(master).collect();
     for group in data.groups.values_mut() {

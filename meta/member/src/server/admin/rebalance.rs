@@ -8,6 +8,7 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::compatibility::Compatibility;
+use codis_state::operations::{self, Scope, Wanted};
 use futures_util::future::try_join_all;
 use pb::RefusalCode as Code;
 use tonic::{Request, Status};
@@ -118,7 +119,7 @@ fn even_all(groups: &Sizes, slots: &[pb::Slot]) -> Vec<api::PlannedMove> {
 }
 
 fn look(data: &pb::State, drained: u32) -> Result<Look, Refusal> {
-    codis_state::recovery::refuse_doubt(data)?;
+    operations::admit(data, Wanted::Move, &Scope::default())?;
     let with_master = data.groups.values().filter_map(|group| {
         let master = group.servers.first()?;
         Some((group.id, master.address.clone()))
