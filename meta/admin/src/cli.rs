@@ -2,8 +2,8 @@
 
 use crate::commands::{
     Apply, BackupCommand, ConfigCommand, Create, GroupCommand, Import, KeysCommand, LossCommand,
-    MetaCommand, PlacementCommand, ProxyCommand, RiskCommand, Scale, SentinelCommand, SlotsCommand,
-    SpareCommand, StandbyCommand, UserCommand, Verify,
+    MetaCommand, OperationCommand, PlacementCommand, ProxyCommand, RiskCommand, Scale,
+    SentinelCommand, SlotsCommand, SpareCommand, StandbyCommand, UserCommand, Verify,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -128,6 +128,9 @@ pub(crate) enum Command {
     /// Empty servers that take the place of replicas which stay down
     #[command(subcommand, after_help = "Example:\n  codis-admin spare list")]
     Spare(SpareCommand),
+    /// What is running: moves, syncs, plans, backups, imports and others
+    #[command(subcommand, after_help = "Example:\n  codis-admin operation list")]
+    Operation(OperationCommand),
     /// Writes that groups have lost, or may have lost
     #[command(subcommand, after_help = "Example:\n  codis-admin loss list")]
     Loss(LossCommand),

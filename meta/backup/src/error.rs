@@ -10,6 +10,9 @@ pub type Result<T> = std::result::Result<T, BackupError>;
 /// What has failed, as a sentence for operators.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
+    /// The moment of a backup may be within a restore.
+    #[error("a restore has begun meanwhile, so the backup is made again after it")]
+    RestoreBegun,
     /// The store is unreachable, full, or refuses.
     #[error("cannot {action} {url}: {why}")]
     Store {

@@ -541,6 +541,11 @@ table! { (Severity, Effect, Remedy);
     SuccessorRemoved { server, group } Note None None
         "no server leaves group {group}, because {server} was to join it and has been removed"
         "组 {group} 的服务器不会离开，因为本应加入的 {server} 已被移除";
+    AwaitsNewReplica { server, group } Note None CheckGroup
+        "group {group} gets no slots, because it has no replica: {server} was to join it and has been removed. Add and \
+         sync another one, or run `codis-admin scale --cancel`"
+        "组 {group} 没有从节点，因此不会获得槽位：本应加入的 {server} 已被移除。请添加并同步另一个从节点，或运行 \
+         `codis-admin scale --cancel`";
     AwaitsTransfer { server, group } Note None None
         "{server} is still needed in group {group}"
         "组 {group} 仍需要 {server}";
@@ -998,6 +1003,16 @@ table! { (Severity, Effect, Remedy);
     BackupLags { url, seconds, reason } Risk None ListBackups
         "the writes of the last {seconds} s cannot be restored from {url}: {reason}"
         "最近 {seconds} 秒的写入无法从 {url} 恢复：{reason}";
+    RestoreInterrupted { source, id } Risk Unknown None
+        "the restore from {source} was interrupted, so the product may have only a part of its keys. No new backup \
+         begins until you repeat it, or run `codis-admin operation acknowledge --id {id}`"
+        "从 {source} 的数据恢复已中断，产品可能只有其中一部分键。在重新执行或运行 \
+         `codis-admin operation acknowledge --id {id}` 之前，不会开始新的备份";
+    ImportInterrupted { source, id } Note Unknown None
+        "the import from {source} was interrupted, so the product may have only a part of its keys. Repeat it, with \
+         --resume if it read from a server, or run `codis-admin operation acknowledge --id {id}`"
+        "从 {source} 的导入已中断，产品可能只有其中一部分键。请重新执行（从服务器导入时加 --resume），或运行 \
+         `codis-admin operation acknowledge --id {id}`";
     BackupHeldUp { url, reason } Note None ListBackups
         "the backup to {url} is held up: {reason}"
         "到 {url} 的备份受阻：{reason}";

@@ -18,8 +18,28 @@ table! { ();
         "恢复后 {count} 个归属不明槽位的查证";
     OperationSwitchover {} "the switchover to the standby" "向备用集群的切换";
     OperationBackup { url } "the backup to {url}" "到 {url} 的备份";
+    OperationImport { source } "the import from {source}" "从 {source} 的导入";
+    OperationRestore { source } "the restore from {source}" "从 {source} 的数据恢复";
+    ProgressOfMove { count, total, group }
+        "group {group} has sent {count} of about {total} keys" "组 {group} 已发送约 {total} 个键中的 {count} 个";
+    ProgressOfBackup { count, total } "{count} of {total} snapshots" "{total} 个快照中的 {count} 个";
+    ProgressOfImport { count } "{count} keys" "{count} 个键";
 
     // The history: see `describe` in `meta/state/src/changes.rs`.
+    ImportBegun { source } "an import from {source} begins" "从 {source} 的导入已开始";
+    RestoreBegun { source } "a restore from {source} begins" "从 {source} 的数据恢复已开始";
+    ImportResumed { source } "the copy from {source} is running again" "从 {source} 的复制已重新运行";
+    ImportStopped { source } "the copy from {source} is interrupted" "从 {source} 的复制已中断";
+    ImportFinished { source } "the copy from {source} is complete" "从 {source} 的复制已完成";
+    ImportAbandoned { source } "the copy from {source} ends without a key" "从 {source} 的复制未写入任何键即结束";
+    ImportAcknowledged { id } "the interrupted operation {id} is acknowledged" "已确认中断的操作 {id}";
+    EvictionAllowed { group }
+        "group {group} may evict keys for the moves that are queued or planned now"
+        "组 {group} 可以为当前已排队或已计划的迁移淘汰键";
+    CopiesFound { slots, group }
+        "group {group} has copies of slots {slots} from a move that was interrupted"
+        "组 {group} 留有中断的迁移产生的槽位 {slots} 的副本";
+    DrainQueued { group } "group {group} will give all its slots away" "组 {group} 将迁出全部槽位";
     ProductCreated { name } "the product {name} is created" "产品 {name} 已创建";
     GroupCreated { group } "group {group} is created" "组 {group} 已创建";
     GroupRemoved { group } "group {group} is removed" "组 {group} 已删除";

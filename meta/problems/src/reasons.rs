@@ -271,8 +271,11 @@ table! { ();
     // Why a move starts again.
     PlanChanged {} "a master, the placement rules or the moves have changed" "主节点、放置规则或迁移计划已变更";
     Untracked { server }
-        "{server} has run a command that may change any key, such as FLUSHDB or SWAPDB"
-        "{server} 执行了可能改动任意键的命令，例如 FLUSHDB 或 SWAPDB";
+        "{server} has run a command that may change any key, such as FLUSHALL or SWAPDB"
+        "{server} 执行了可能改动任意键的命令，例如 FLUSHALL 或 SWAPDB";
+    SourceFlushed { server }
+        "a database of {server} was flushed during the handover: its keys are copied again"
+        "{server} 的一个数据库在交接期间被清空：将重新复制其中的键";
     HandoverInterrupted {}
         "the handover was interrupted: the leader changed, or a slot was cancelled"
         "交接被中断：领导者已更换，或有槽位被取消";
@@ -300,6 +303,11 @@ table! { ();
         "{server} has no room for the keys, and its own clients would get OOM errors: raise its maxmemory, or cancel \
          the move"
         "{server} 没有空间容纳这些键，其客户端会收到 OOM 错误：请调高其 maxmemory，或取消迁移";
+    NoRoomWithoutEviction { server, group }
+        "{server} would have to evict keys, which was not foreseen when the move was accepted: raise its maxmemory, \
+         cancel the move, or run `codis-admin operation allow-eviction --gid {group}`"
+        "{server} 将不得不淘汰键，而接受迁移时并未预见到这一点：请调高其 maxmemory、取消迁移，或运行 \
+         `codis-admin operation allow-eviction --gid {group}`";
     MayEvict { server }
         "{server} may evict keys, and moves are paused: check that it has room for these slots, then run \
          `codis-admin slots resume`"

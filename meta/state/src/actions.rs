@@ -15,7 +15,7 @@ use super::limits::SLOT_COUNT;
 use super::operations::{self, Kind, Scope, Wanted};
 use super::refusal::Refusal;
 use super::settings::{self, Setting};
-use super::{barrier, groups, identity, slots, sweeps, text, version};
+use super::{barrier, eviction, groups, identity, slots, sweeps, text, version};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -59,12 +59,44 @@ type Move = (usize, u32);
 
 pub(super) fn create(data: &mut pb::State, change: &pb::SlotActionCreate) -> Result<(), Refusal> {
     operations::admit_beside(data, Wanted::Move, Kind::Recovery)?;
+    if change.drained != 0 && data.version >= version::V6 {
+        return Refusal::whole(data, |data| drain(data, change));
+    }
     let moves = match change.moves.is_empty() {
         true => moves_of_range(data, change)?,
         false => named_moves(data, &change.moves)?,
     };
+    queue(data, moves, &change.must_fit)
+}
+
+/// Cancels the moves to a group, and queues those that leave it without slots.
+fn drain(data: &mut pb::State, change: &pb::SlotActionCreate) -> Result<(), Refusal> {
+    let drained = groups::get(data, change.drained)?.id;
+    for slot in data.slots.iter_mut().filter(|slot| migrating_since(slot).is_none()) {
+        slot.action.take_if(|action| action.target == drained);
+    }
+    // The leader may have begun to move some of them since the plan was made.
+    let is_leaving = |one: &&pb::SlotMove| {
+        let slot = data.slots.get(one.slot as usize).filter(|_| one.from == drained);
+        slot.is_some_and(|slot| slot.group != drained || slot.action.is_some())
+    };
+    let left = Vec::from_iter(change.moves.iter().filter(|one| !is_leaving(one)).copied());
+    let moves = if left.is_empty() { Vec::new() } else { named_moves(data, &left)? };
+    queue(data, moves, &change.must_fit)?;
+    let stays =
+        |slot: &pb::Slot| slot.action.as_ref().map_or(slot.group, |it| it.target) == drained;
+    Refusal::unless(!data.slots.iter().any(stays), Code::EpochConflict, || {
+        format!("group {drained} has got more slots since its drain was planned: drain it again")
+    })
+}
+
+fn queue(data: &mut pb::State, moves: Vec<Move>, must_fit: &[u32]) -> Result<(), Refusal> {
     let concerned = moves.iter().flat_map(|(slot, target)| [data.slots[*slot].group, *target]);
     identity::refuse_twins(data, &concerned.collect())?;
+    let must_fit = eviction::checked(data, must_fit);
+    // The check of these moves has counted those that were queued before.
+    let targets = BTreeSet::from_iter(moves.iter().map(|(_, target)| *target));
+    eviction::allow_moves(data, |group| targets.contains(&group) && !must_fit.contains(&group));
     for (slot, target) in moves {
         data.order_last += 1;
         let phase = Some(Phase::Pending(Pending {}));
@@ -74,6 +106,7 @@ pub(super) fn create(data: &mut pb::State, change: &pb::SlotActionCreate) -> Res
             failure: String::new(),
             refuses_script_keys: false,
             guards_copies: false,
+            must_fit: must_fit.contains(&target),
             phase,
         };
         let slot = &mut data.slots[slot];

@@ -5,7 +5,7 @@
 
 use super::limits::COMMAND_BYTES_MAX;
 use super::refusal::Refusal;
-use super::{State, changes, old_versions, topology, users, version};
+use super::{State, amendments, changes, old_versions, topology, users, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::command::Change;
@@ -39,6 +39,7 @@ impl State {
     /// The change would be refused.
     pub fn after(&self, change: &Change) -> Result<pb::State, Refusal> {
         self.check_product(change)?;
+        amendments::check(&self.data, change)?;
         let mut data = self.data.clone();
         old_versions::make(&mut data, change, 0)?;
         Ok(data)
@@ -68,8 +69,15 @@ impl State {
         }
         self.check_epoch(command.expect_epoch)?;
         self.check_product(change)?;
-        let before = self.data.version;
+        let is_step = amendments::check_step(&self.data, command)?;
+        if !is_step {
+            amendments::check(&self.data, change)?;
+        }
+        let (before, order_before) = (self.data.version, self.data.order_last);
         let proxy_id = version::make(&mut self.data, command, change)?;
+        if !is_step {
+            amendments::amend(&mut self.data, change, order_before);
+        }
         if self.data.version != before {
             self.retries.forget_times();
             self.as_v2 = None;
@@ -162,6 +170,13 @@ fn crc(change: &Change) -> u32 {
         }
         Change::GroupSyncBegin(begin) => {
             Change::GroupSyncBegin(pb::GroupSyncBegin { run_id: String::new(), ..begin.clone() })
+        }
+        Change::SlotActionCreate(create) => Change::SlotActionCreate(pb::SlotActionCreate {
+            must_fit: Vec::new(),
+            ..create.clone()
+        }),
+        Change::PlacementEdit(edit) => {
+            Change::PlacementEdit(pb::PlacementEdit { must_fit: Vec::new(), ..edit.clone() })
         }
         // Members of release 0.4 do not know these, and must compute the same.
         Change::GroupPromoteAdvance(step) => Change::GroupPromoteAdvance(pb::GroupPromoteAdvance {

@@ -6,9 +6,9 @@ use super::placement::shown;
 use super::refusal::Refusal;
 use super::text::ranges;
 use super::{
-    actions, backups, barrier, goal, groups, hours, identity, losses, members, pairing,
-    placement_rules, product, promotion, proxies, recovery, restore, risks, script_keys, sentinels,
-    server_settings, settings, slots, spares, sweeps, sync, users, version,
+    actions, backups, barrier, eviction, goal, groups, hours, identity, imports, losses, members,
+    pairing, placement_rules, product, promotion, proxies, recovery, restore, risks, script_keys,
+    sentinels, server_settings, settings, slots, spares, sweeps, sync, users, version,
 };
 use codis_problems::{Phrase, phrase};
 use codis_proto::meta::v1 as pb;
@@ -87,6 +87,9 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::RiskAcknowledge(change) => risks::acknowledge(data, change),
         Change::UsersChange(change) => users::change(data, change),
         Change::PairingChange(change) => pairing::change(data, change),
+        Change::ImportChange(change) => imports::change(data, change),
+        Change::EvictionAllow(change) => eviction::allow(data, change),
+        Change::CopiesFound(change) => recovery::note_copies(data, change),
         Change::Flush(_) => version::need(data, version::V5, "flushes cannot be recorded"),
     }?;
     Ok(0)
@@ -105,6 +108,7 @@ pub(super) fn may_be_seen_by_proxies(change: &Change) -> bool {
             | Change::HourPassed(_)
             | Change::ServerSettingsSet(_)
             | Change::BackupResult(_)
+            | Change::ImportChange(_)
             | Change::Flush(_)
     )
 }
@@ -131,6 +135,7 @@ pub fn is_for_operators(change: &Change) -> bool {
             | Change::GoalSet(_)
             | Change::GoalCancel(_)
             | Change::SpareRemove(_)
+            | Change::EvictionAllow(_)
     )
 }
 
@@ -292,6 +297,11 @@ pub fn describe(change: &Change) -> Phrase {
         }
         Change::UsersChange(it) => users_changed(it),
         Change::Flush(it) => flushed(it),
+        Change::ImportChange(it) => imported(it),
+        Change::EvictionAllow(it) => phrase!(EvictionAllowed { group: it.group }),
+        Change::CopiesFound(it) => {
+            phrase!(CopiesFound { slots: ranges(it.slots.keys().copied()), group: it.group })
+        }
         Change::PairingChange(it) => paired(it),
         Change::MemberStarted(it) => phrase!(MemberStarted { member: it.id }),
         Change::MemberChange(it) => match it.address.as_str() {
@@ -333,6 +343,20 @@ fn paired(change: &pb::PairingChange) -> Phrase {
     }
 }
 
+fn imported(change: &pb::ImportChange) -> Phrase {
+    use pb::import_change::Step;
+    let pb::Import { id, is_restore, source, .. } = change.import.clone().unwrap_or_default();
+    match change.step() {
+        Step::Begin | Step::Unspecified if is_restore => phrase!(RestoreBegun { source }),
+        Step::Begin | Step::Unspecified => phrase!(ImportBegun { source }),
+        Step::Renew => phrase!(ImportResumed { source }),
+        Step::Interrupt => phrase!(ImportStopped { source }),
+        Step::Finish => phrase!(ImportFinished { source }),
+        Step::Abandon => phrase!(ImportAbandoned { source }),
+        Step::Acknowledge => phrase!(ImportAcknowledged { id }),
+    }
+}
+
 fn flushed(pb::Flush { command, database, client, name, proxy, .. }: &pb::Flush) -> Phrase {
     let client = if name.is_empty() { client.clone() } else { format!("{client} ({name})") };
     match command.as_str() {
@@ -370,6 +394,7 @@ fn some_users<'a>(mut names: impl Iterator<Item = &'a String>) -> String {
 fn queued(it: &pb::SlotActionCreate) -> Phrase {
     let (pb::SlotRange { first, last }, target) = (it.slots.unwrap_or_default(), it.target);
     match &it.moves[..] {
+        [] if it.drained != 0 => phrase!(DrainQueued { group: it.drained }),
         [] if it.count > 0 => phrase!(CountQueued { count: it.count, group: it.from, target }),
         [] => phrase!(RangeQueued { first, last, target }),
         moves => {

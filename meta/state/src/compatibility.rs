@@ -170,6 +170,11 @@ rows! {
         "a certificate that expires soon"
         "it is a note in `status`"
         "it fails `status --check`";
+    /// Whether a move needs consent to evict keys, and a target that can read them.
+    checks_moves_strictly: bool = false, since V6 true,
+        "a move whose target has to evict keys unexpectedly, or cannot read them"
+        "the target evicts keys; a move to an older release is accepted, and waits"
+        "the move waits for `operation allow-eviction`; one to an older release is refused";
 }
 
 /// The chart's hooks read the setting themselves, so this row has no value.

@@ -8,12 +8,18 @@ use super::{groups, placement_rules, server_settings, settings, spares, text, ve
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::goal::Phase;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The goal, unless it has been reached or cancelled.
 #[must_use]
 pub fn running(data: &pb::State) -> Option<&pb::Goal> {
     data.goal.as_ref().filter(|goal| goal.phase() == Phase::Running)
+}
+
+/// What the leader's steps towards a goal carry.
+#[must_use]
+pub const fn step(goal: &pb::Goal) -> pb::GoalStep {
+    pb::GoalStep { number: goal.number, amendments: goal.amendments }
 }
 
 /// The number that the next goal gets.
@@ -43,6 +49,9 @@ pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refu
     if data.version < version::V5 {
         (goal.masters, goal.capacities) = Default::default();
     }
+    let is_stored = |group: &u32| data.version >= version::V6 && *group <= GROUP_ID_MAX;
+    goal.must_fit = BTreeSet::from_iter(goal.must_fit).into_iter().filter(is_stored).collect();
+    (goal.amendments, goal.fixed_slots, goal.emptied) = Default::default();
     let number = next_number(data);
     Refusal::unless([0, number].contains(&goal.number), Code::EpochConflict, || {
         "another create, scale or apply has begun since this one was planned: plan it again".into()
@@ -158,8 +167,9 @@ pub(super) fn reached(data: &mut pb::State, change: &pb::GoalReached) -> Result<
 }
 
 fn end(data: &mut pb::State, phase: Phase) {
-    data.goal = data.goal.take().map(|pb::Goal { number, left_keys, .. }| pb::Goal {
+    data.goal = data.goal.take().map(|pb::Goal { number, left_keys, amendments, .. }| pb::Goal {
         number,
+        amendments,
         phase: phase.into(),
         left_keys,
         ..pb::Goal::default()

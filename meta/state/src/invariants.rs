@@ -31,6 +31,7 @@ pub fn check(data: &pb::State) -> Result<(), String> {
     super::pairing::check(data)?;
     check_losses(data)?;
     ensure(super::recovery::is_sound(data), || "its slots in doubt".into())?;
+    ensure(super::imports::is_sound(data), || "its imports".into())?;
     check_sentinels(data)?;
     check_members(data)?;
     check_settings(data)?;
@@ -53,7 +54,7 @@ fn check_header(data: &pb::State) -> Result<(), String> {
     }
     ensure(text::check_name("product", &data.product).is_ok(), || "its product's name".into())?;
     ensure(data.cluster != 0, || "its product has no cluster id".into())?;
-    let ids = [data.order_last, data.proxy_id_last, data.loss_id_last];
+    let ids = [data.order_last, data.proxy_id_last, data.loss_id_last, data.import_id_last];
     let counts = [&ids[..], &[data.epoch, data.removals, data.terms_before]].concat();
     ensure(counts.iter().all(|count| *count < COUNT_MAX), || "a counter is out of range".into())?;
     let has_removal = (1..=data.epoch).contains(&data.retired_epoch);

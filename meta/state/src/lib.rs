@@ -15,16 +15,19 @@
 
 pub mod actions;
 mod address;
+mod amendments;
 mod apply;
 pub mod backups;
 pub mod barrier;
 pub mod changes;
 pub mod compatibility;
 pub mod delta;
+pub mod eviction;
 pub mod goal;
 mod groups;
 mod hours;
 pub mod identity;
+pub mod imports;
 pub mod invariants;
 pub mod limits;
 pub mod losses;

@@ -141,11 +141,41 @@ pub(super) fn edit(data: &mut pb::State, change: &pb::PlacementEdit) -> Result<(
     } else if rules != placement.rules {
         operations::admit(data, Wanted::Rules, &Scope::default())?;
         let phase = Some(Phase::Pending(Pending {}));
-        placement.change =
-            Some(pb::PlacementChange { rules, phase, refuses_script_keys, ..Default::default() });
+        let must_fit = crate::eviction::checked(data, &change.must_fit);
+        placement.change = Some(pb::PlacementChange {
+            rules,
+            phase,
+            refuses_script_keys,
+            must_fit,
+            ..Default::default()
+        });
     }
     data.placement = Some(placement);
     Ok(())
+}
+
+/// Adds and removes what operators had in `edited`, compared with the rules `found`. A proxy's
+/// topology has replaced those since, and shows where the keys are.
+pub(super) fn repeat_edits(data: &mut pb::State, found: &[pb::PlacementRule], edited: &pb::State) {
+    let (mut placement, edited) = (of(data), of(edited));
+    let refuses_script_keys = edited.change.as_ref().is_some_and(|it| it.refuses_script_keys);
+    let mut own = edited.change.map_or(edited.rules, |change| change.rules);
+    let mut kept = placement.rules.clone();
+    kept.retain(|rule| own.contains(rule) || !found.contains(rule));
+    own.retain(|rule| !found.contains(rule));
+    let rules = placement::extended(&kept, &own);
+    if rules == placement.rules || placement.change.is_some() || check_rules(&rules).is_err() {
+        return;
+    }
+    let must_fit = Vec::from_iter(groups_with_slots(data));
+    if must_fit.is_empty() {
+        placement.rules = rules;
+    } else {
+        let phase = Some(Phase::Pending(Pending {}));
+        let change = pb::PlacementChange { rules, phase, must_fit, ..Default::default() };
+        placement.change = Some(pb::PlacementChange { refuses_script_keys, ..change });
+    }
+    data.placement = Some(placement);
 }
 
 /// Cancels a change. Its copies become leftovers.
@@ -211,6 +241,9 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::PlacementAdvance) -> Re
         placement.rules = under_way.rules;
         data.placement = Some(placement);
         return Ok(());
+    }
+    if step == Step::Copy && data.version >= crate::version::V6 {
+        data.restored.iter_mut().for_each(|restored| restored.has_proxies = true);
     }
     match step {
         Step::Copy => under_way.phase = Some(Phase::Copying(Copying {})),

@@ -13,9 +13,10 @@ use pb::RefusalCode as Code;
 use pb::restore_check::Marks;
 
 use super::limits::SLOT_COUNT;
+use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
 use super::version::{self, V5};
-use super::{actions, goal, groups, identity, invariants, slots, topology, users};
+use super::{actions, goal, groups, identity, invariants, placement_rules, slots, topology, users};
 
 /// For how many hours evidence counts if no slot is in doubt.
 const HOURS: u64 = 24;
@@ -65,7 +66,7 @@ pub fn is_news(data: &pb::State, check: &pb::RestoreCheck) -> bool {
 /// Begins the check of `data`, which has just been made from `backup`.
 pub(super) fn begin(data: &mut pb::State, backup: &pb::State, check: &pb::RestoreCheck) {
     let mut restored = pb::Restored { epoch: data.epoch, hour: data.hours, ..Default::default() };
-    note_topology(&mut restored, &topology::of(backup));
+    note_topology(&mut restored, &topology::of(backup), data.version);
     // An operator has vouched for the masters of an earlier restore only.
     let of_restore = problem!(MastersUnconfirmed { groups: "" }).code;
     data.acknowledged_risks.retain(|risk| risk.code != of_restore);
@@ -87,14 +88,19 @@ pub(super) fn check(data: &mut pb::State, check: &pb::RestoreCheck) -> Result<()
     let counts = |it: &&pb::Topology| {
         wants(&restored, it.epoch) && it.slots.len() == SLOT_COUNT && it.moves.is_none()
     };
+    let mut replaced = None;
     if let Some(topology) = check.topology.as_ref().filter(counts) {
         if is_newer(&restored, topology.epoch) {
+            replaced = restored.found_placement.take();
             adopt(&mut next, &mut restored, topology)?;
         }
         users::recover(&mut next.users, &topology.users, &restored.changed_users);
         restored.is_seconded = true;
     }
     weigh(&mut next, restored, check);
+    if let Some(replaced) = replaced {
+        placement_rules::repeat_edits(&mut next, &replaced.rules, data);
+    }
     invariants::check(&next).map_err(|what| {
         Refusal::new(Code::InvalidValue, format!("the proxy's topology cannot be used: {what}"))
     })?;
@@ -102,12 +108,15 @@ pub(super) fn check(data: &mut pb::State, check: &pb::RestoreCheck) -> Result<()
     Ok(())
 }
 
-fn note_topology(restored: &mut pb::Restored, topology: &pb::Topology) {
+fn note_topology(restored: &mut pb::Restored, topology: &pb::Topology, version: u32) {
     let owner = |slot: &pb::TopologySlot| if slot.from == 0 { slot.to } else { slot.from };
     let is_open = |slot: &pb::TopologySlot| {
         matches!(slot.kind(), pb::SlotKind::Preparing | pb::SlotKind::Placing)
     };
     restored.found_epoch = topology.epoch;
+    let rules = placement_rules::with_whole_as(&topology.placement, "");
+    restored.found_placement =
+        (version >= version::V6).then(|| pb::Placement { rules, ..Default::default() });
     restored.owners = topology.slots.iter().map(owner).collect();
     let open = (0..).zip(&topology.slots).filter(|(_, slot)| is_open(slot));
     restored.at_barrier = open.map(|(number, _)| number).collect();
@@ -166,7 +175,7 @@ fn adopt(
         data.slots.iter().map(|slot| restored.has_proxies && slot.group != 0).collect();
     restored.in_doubt.iter().for_each(|slot| served[*slot as usize] = false);
     let rules = data.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
-    let newer = super::placement_rules::with_whole_as(&topology.placement, "");
+    let newer = placement_rules::with_whole_as(&topology.placement, "");
     if rules != newer {
         Refusal::unless(!served.contains(&true), Code::SlotOwned, || {
             format!("clients have written since, but without its placement rules: {newer:?}")
@@ -184,7 +193,7 @@ fn adopt(
     let led_anew: Vec<u32> =
         topology.groups.iter().filter(has_new_master).map(|it| it.id).collect();
     let before = restored.owners.clone();
-    note_topology(restored, topology);
+    note_topology(restored, topology, data.version);
     for (place, (number, slot)) in (0..).zip(&mut data.slots).enumerate() {
         let owner = restored.owners[place];
         let is_chosen = restored.chosen.contains(&number);
@@ -333,6 +342,33 @@ pub(super) fn recover(data: &mut pb::State, change: &pb::SlotsRecover) -> Result
         slots::own(slot, *group);
     }
     choose(data, change.owners.keys().copied());
+    Ok(())
+}
+
+/// Whether a group's keys of a slot are copies, if its mark says that `source` was sending them.
+/// An operator who chooses an owner may be wrong, and keys that come after a sweep are new.
+#[must_use]
+pub fn has_unknown_copies(data: &pb::State, group: u32, (slot, source): (u32, u32)) -> bool {
+    let is_certain = |it: &pb::Restored| !it.in_doubt.contains(&slot) && !it.chosen.contains(&slot);
+    let is_unknown = |it: &pb::Slot| it.group == source && !slots::has_leftovers_at(it, group);
+    ![0, group].contains(&source)
+        && data.restored.as_ref().is_some_and(is_certain)
+        && data.slots.get(slot as usize).is_some_and(is_unknown)
+}
+
+/// Makes the copies of a move that the lost group had begun leftovers.
+pub(super) fn note_copies(data: &mut pb::State, change: &pb::CopiesFound) -> Result<(), Refusal> {
+    version::need(data, version::V6, "the copies of an interrupted move cannot be removed")?;
+    groups::get_with_master(data, change.group)?;
+    operations::admit(data, Wanted::Sweep, &Scope::default())?;
+    Refusal::unless(change.order_last == data.order_last, Code::EpochConflict, || {
+        format!("new moves of slots have started since group {} was asked", change.group)
+    })?;
+    for (slot, source) in &change.slots {
+        if has_unknown_copies(data, change.group, (*slot, *source)) {
+            slots::note_leftovers(&mut data.slots[*slot as usize], change.group);
+        }
+    }
     Ok(())
 }
 

@@ -175,6 +175,10 @@ impl State {
         if rules.iter().any(|rule| rule.whole) {
             need(&self.data, V5, "a whole database cannot be placed")?;
         }
+        // Older members would refuse these as malformed, and newer ones by their version.
+        if let Some(Change::ImportChange(_) | Change::EvictionAllow(_)) = command.change {
+            need(&self.data, V6, "this change cannot be made")?;
+        }
         // A member that has not received the state yet does not know the version.
         let is_v1 = self.data.version == V1 && !self.data.product.is_empty();
         match &mut command.change {

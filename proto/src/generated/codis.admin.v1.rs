@@ -24,6 +24,9 @@ pub struct Call {
     /// Who makes the change, for the history: a name for people. It is cut after 128 bytes.
     #[prost(string, tag = "4")]
     pub operator: ::prost::alloc::string::String,
+    /// Only the leader sets it, for its own calls.
+    #[prost(message, optional, tag = "5")]
+    pub goal_step: ::core::option::Option<super::super::meta::v1::GoalStep>,
 }
 /// The reply to a successful change.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -118,6 +121,66 @@ pub struct Status {
     /// Not set unless the product is a standby, or has one.
     #[prost(message, optional, tag = "21")]
     pub standby: ::core::option::Option<StandbyStatus>,
+    /// Not set by leaders before release 0.6.
+    #[prost(message, optional, tag = "22")]
+    pub operations: ::core::option::Option<Operations>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListOperationsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Operations {
+    /// At most 20 of each kind.
+    #[prost(message, repeated, tag = "1")]
+    pub operations: ::prost::alloc::vec::Vec<Operation>,
+    /// How many more there are.
+    #[prost(uint32, tag = "2")]
+    pub omitted: u32,
+    /// The error of each job of the leader whose last pass has failed, by the job's name.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub failed_jobs: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// docs/reference/operations.md lists the kinds and their phases.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Operation {
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub phase: ::prost::alloc::string::String,
+    /// Its name for people, and the same for translations.
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub phrase: ::core::option::Option<super::super::problem::v1::Phrase>,
+    /// For a move: its source, and then its target.
+    #[prost(uint32, repeated, tag = "5")]
+    pub gids: ::prost::alloc::vec::Vec<u32>,
+    /// Such as "0-511,600".
+    #[prost(string, tag = "6")]
+    pub slots: ::prost::alloc::string::String,
+    /// For an import or a restore.
+    #[prost(uint64, tag = "7")]
+    pub id: u64,
+    /// How far it is; not set if that is unknown.
+    #[prost(message, optional, tag = "8")]
+    pub progress: ::core::option::Option<super::super::problem::v1::Phrase>,
+    /// Some of the operations that it waits for, and what else holds it up.
+    #[prost(message, repeated, tag = "9")]
+    pub awaits: ::prost::alloc::vec::Vec<super::super::problem::v1::Phrase>,
+    #[prost(message, repeated, tag = "10")]
+    pub obstacles: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeImportRequest {
+    #[prost(message, optional, tag = "1")]
+    pub call: ::core::option::Option<Call>,
+    #[prost(message, optional, tag = "2")]
+    pub change: ::core::option::Option<super::super::meta::v1::ImportChange>,
+    /// How many keys it has written; not set if that is unknown.
+    #[prost(uint64, optional, tag = "3")]
+    pub keys: ::core::option::Option<u64>,
 }
 /// The losses after which all slots accept writes again without an operator, and the metadata group
 /// has a majority.
@@ -1017,6 +1080,10 @@ pub struct MigrateSlotsRequest {
     /// the group that the plan names.
     #[prost(message, repeated, tag = "7")]
     pub moves: ::prost::alloc::vec::Vec<PlannedMove>,
+    /// If not 0: `moves` are those that Rebalance has planned for this `drain_gid`. Moves to that group
+    /// are cancelled, and a running plan gives it no slots.
+    #[prost(uint32, tag = "8")]
+    pub drain_gid: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetPlacementRequest {}
@@ -1326,6 +1393,9 @@ pub struct RebalancePlan {
     /// Rebalance does not set it. codis-admin adds it from CheckMoves.
     #[prost(message, optional, tag = "7")]
     pub memory: ::core::option::Option<MemoryPlan>,
+    /// The drain changes moves or a plan that run, so MigrateSlots is needed even without `moves`.
+    #[prost(bool, tag = "8")]
+    pub amends: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlannedMove {
@@ -1865,6 +1935,50 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "GetHistory"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// What is running, how far it is, and what it waits for.
+        pub async fn list_operations(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListOperationsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Operations>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/ListOperations",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "ListOperations"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Tells the leader of an import or a restore. Without a renewal for 15 s, it is interrupted.
+        pub async fn change_import(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeImportRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/ChangeImport",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "ChangeImport"));
             self.inner.unary(req, path, codec).await
         }
         /// Makes a change that needs nothing but the rules of the replicated state: creates or removes a
@@ -3220,6 +3334,16 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::GetHistoryRequest>,
         ) -> std::result::Result<tonic::Response<super::History>, tonic::Status>;
+        /// What is running, how far it is, and what it waits for.
+        async fn list_operations(
+            &self,
+            request: tonic::Request<super::ListOperationsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Operations>, tonic::Status>;
+        /// Tells the leader of an import or a restore. Without a renewal for 15 s, it is interrupted.
+        async fn change_import(
+            &self,
+            request: tonic::Request<super::ChangeImportRequest>,
+        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
         /// Makes a change that needs nothing but the rules of the replicated state: creates or removes a
         /// group, removes a server, allows reads from a replica, sets how many replicas must confirm a
         /// write, takes slots offline, cancels moves, sets or cancels the goal, removes a spare, or
@@ -3732,6 +3856,96 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetHistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/ListOperations" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListOperationsSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ListOperationsRequest>
+                    for ListOperationsSvc<T> {
+                        type Response = super::Operations;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListOperationsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::list_operations(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListOperationsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/ChangeImport" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeImportSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ChangeImportRequest>
+                    for ChangeImportSvc<T> {
+                        type Response = super::Changed;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeImportRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::change_import(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeImportSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -132,6 +132,40 @@ pub struct State {
     /// Since cluster version 6.
     #[prost(message, optional, tag = "37")]
     pub requests_seen: ::core::option::Option<RequestsSeen>,
+    /// The imports and restores that run or were interrupted, oldest first. Then the last id given to
+    /// one, and the last one given to a restore. Since cluster version 6.
+    #[prost(message, repeated, tag = "38")]
+    pub imports: ::prost::alloc::vec::Vec<Import>,
+    #[prost(uint64, tag = "39")]
+    pub import_id_last: u64,
+    #[prost(uint64, tag = "40")]
+    pub restore_id_last: u64,
+}
+/// A command that writes keys through the proxies: `import`, or `backup restore`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Import {
+    /// For operators. The state gives it.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Chosen at random by the command; not 0.
+    #[prost(fixed64, tag = "2")]
+    pub token: u64,
+    #[prost(bool, tag = "3")]
+    pub is_restore: bool,
+    /// Where the keys come from. It has no credentials.
+    #[prost(string, tag = "4")]
+    pub source: ::prost::alloc::string::String,
+    /// The databases that it writes to, and the patterns of its keys. An empty list stands for all.
+    #[prost(uint64, repeated, tag = "5")]
+    pub databases: ::prost::alloc::vec::Vec<u64>,
+    #[prost(string, repeated, tag = "6")]
+    pub patterns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Its command has failed, or has been silent.
+    #[prost(bool, tag = "7")]
+    pub is_interrupted: bool,
+    /// Another one has written its keys since, so its command can no longer succeed.
+    #[prost(bool, tag = "8")]
+    pub is_overtaken: bool,
 }
 /// Examples of the requests that need keys of several slots, and that no placement rule allows.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -379,7 +413,7 @@ pub struct Risk {
     pub group: u32,
 }
 /// What is known about the last topology of a lost metadata group.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Restored {
     /// The epoch of the newest topology that was found: that of the backup, or of a proxy.
     #[prost(uint64, tag = "1")]
@@ -408,7 +442,7 @@ pub struct Restored {
     pub epoch: u64,
     #[prost(uint64, tag = "9")]
     pub hour: u64,
-    /// A proxy has registered since.
+    /// A proxy has registered since, or a change of placement rules has begun to move keys.
     #[prost(bool, tag = "10")]
     pub has_proxies: bool,
     /// The slots whose owner an operator has chosen since.
@@ -427,6 +461,9 @@ pub struct Restored {
     /// A full list, of 4096, stands for all.
     #[prost(string, repeated, tag = "15")]
     pub changed_users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The placement rules of the topology of `found_epoch`. Since cluster version 6.
+    #[prost(message, optional, tag = "16")]
+    pub found_placement: ::core::option::Option<Placement>,
 }
 /// Acknowledged writes that a group has lost, or may have lost.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -653,6 +690,20 @@ pub struct Goal {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// The following exist since cluster version 6.
+    ///
+    /// How often later commands have changed it. This outlasts the goal's end.
+    #[prost(uint64, tag = "15")]
+    pub amendments: u64,
+    /// The slots that those commands have placed, in ascending order. They stay where they are.
+    #[prost(uint32, repeated, tag = "16")]
+    pub fixed_slots: ::prost::alloc::vec::Vec<u32>,
+    /// The groups that those commands have drained. They get no slots.
+    #[prost(uint32, repeated, tag = "17")]
+    pub emptied: ::prost::alloc::vec::Vec<u32>,
+    /// As in SlotActionCreate.
+    #[prost(uint32, repeated, tag = "18")]
+    pub must_fit: ::prost::alloc::vec::Vec<u32>,
 }
 /// Nested message and enum types in `Goal`.
 pub mod goal {
@@ -842,6 +893,9 @@ pub struct PlacementChange {
     pub refuses_script_keys: bool,
     #[prost(bool, tag = "7")]
     pub guards_copies: bool,
+    /// As in SlotActionCreate. Since cluster version 6.
+    #[prost(uint32, repeated, tag = "8")]
+    pub must_fit: ::prost::alloc::vec::Vec<u32>,
     #[prost(oneof = "placement_change::Phase", tags = "3, 4, 5")]
     pub phase: ::core::option::Option<placement_change::Phase>,
 }
@@ -937,6 +991,9 @@ pub struct SlotAction {
     pub refuses_script_keys: bool,
     #[prost(bool, tag = "9")]
     pub guards_copies: bool,
+    /// Nobody has agreed that the target evicts keys for this move. Since cluster version 6.
+    #[prost(bool, tag = "10")]
+    pub must_fit: bool,
     #[prost(oneof = "slot_action::Phase", tags = "4, 5, 6, 7")]
     pub phase: ::core::option::Option<slot_action::Phase>,
 }
@@ -1719,9 +1776,12 @@ pub struct Command {
     /// The highest cluster version that the proposing member supports; 0 before version 3.
     #[prost(uint32, tag = "7")]
     pub proposer_version: u32,
+    /// Set if the leader makes the change for the running goal. Since cluster version 6.
+    #[prost(message, optional, tag = "8")]
+    pub goal_step: ::core::option::Option<GoalStep>,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75, 76, 77, 78"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75, 76, 77, 78, 79, 80, 81"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -1862,7 +1922,105 @@ pub mod command {
         ScriptKeysRefuse(super::ScriptKeysRefuse),
         #[prost(message, tag = "78")]
         RequestsSeen(super::RequestsSeen),
+        #[prost(message, tag = "79")]
+        ImportChange(super::ImportChange),
+        #[prost(message, tag = "80")]
+        EvictionAllow(super::EvictionAllow),
+        #[prost(message, tag = "81")]
+        CopiesFound(super::CopiesFound),
     }
+}
+/// The goal from which a step was derived. The step is refused if that has ended or changed.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GoalStep {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub amendments: u64,
+}
+/// A step of `State.imports`. Since cluster version 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportChange {
+    #[prost(enumeration = "import_change::Step", tag = "1")]
+    pub step: i32,
+    #[prost(message, optional, tag = "2")]
+    pub import: ::core::option::Option<Import>,
+}
+/// Nested message and enum types in `ImportChange`.
+pub mod import_change {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Step {
+        Unspecified = 0,
+        Begin = 1,
+        /// Its command is running.
+        Renew = 2,
+        Interrupt = 3,
+        Finish = 4,
+        /// Its command has failed before it wrote anything.
+        Abandon = 5,
+        /// An operator accepts what an interrupted one has left. It is named by its id.
+        Acknowledge = 6,
+    }
+    impl Step {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STEP_UNSPECIFIED",
+                Self::Begin => "STEP_BEGIN",
+                Self::Renew => "STEP_RENEW",
+                Self::Interrupt => "STEP_INTERRUPT",
+                Self::Finish => "STEP_FINISH",
+                Self::Abandon => "STEP_ABANDON",
+                Self::Acknowledge => "STEP_ACKNOWLEDGE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STEP_UNSPECIFIED" => Some(Self::Unspecified),
+                "STEP_BEGIN" => Some(Self::Begin),
+                "STEP_RENEW" => Some(Self::Renew),
+                "STEP_INTERRUPT" => Some(Self::Interrupt),
+                "STEP_FINISH" => Some(Self::Finish),
+                "STEP_ABANDON" => Some(Self::Abandon),
+                "STEP_ACKNOWLEDGE" => Some(Self::Acknowledge),
+                _ => None,
+            }
+        }
+    }
+}
+/// A group may evict keys for the moves that are queued or planned. Since cluster version 6.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EvictionAllow {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+}
+/// After a restore, the marks of a master show that it has copies of a move that was interrupted.
+/// Since cluster version 6.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopiesFound {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// With the groups that the copies came from.
+    #[prost(btree_map = "uint32, uint32", tag = "2")]
+    pub slots: ::prost::alloc::collections::BTreeMap<u32, u32>,
+    /// As in SlotsSwept.
+    #[prost(uint64, tag = "3")]
+    pub order_last: u64,
 }
 /// A move has found keys that scripts wrote on the wrong server. Until it ends, proxies act as with
 /// `script_keys=refuse`.
@@ -2251,6 +2409,15 @@ pub struct SlotActionCreate {
     /// If not 0: at most this many of the chosen slots, the lowest ones first.
     #[prost(uint32, tag = "5")]
     pub count: u32,
+    /// The following exist since cluster version 6.
+    ///
+    /// If not 0: `moves`, which may be empty, leave this group without slots. Moves to it are
+    /// cancelled.
+    #[prost(uint32, tag = "6")]
+    pub drained: u32,
+    /// The targets for which no eviction was foreseen, and so none was agreed to. The leader adds them.
+    #[prost(uint32, repeated, tag = "7")]
+    pub must_fit: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SlotMove {
@@ -2321,6 +2488,9 @@ pub struct PlacementEdit {
     pub remove: ::prost::alloc::vec::Vec<PlacementRule>,
     #[prost(message, repeated, tag = "2")]
     pub add: ::prost::alloc::vec::Vec<PlacementRule>,
+    /// As in SlotActionCreate.
+    #[prost(uint32, repeated, tag = "3")]
+    pub must_fit: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlacementAdvance {
@@ -3101,6 +3271,10 @@ pub enum RefusalCode {
     UserUnknown = 41,
     Standby = 42,
     StandbyPhase = 43,
+    PlanUnderWay = 44,
+    BackupUnderWay = 45,
+    ImportUnderWay = 46,
+    ImportUnknown = 47,
 }
 impl RefusalCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -3153,6 +3327,10 @@ impl RefusalCode {
             Self::UserUnknown => "REFUSAL_CODE_USER_UNKNOWN",
             Self::Standby => "REFUSAL_CODE_STANDBY",
             Self::StandbyPhase => "REFUSAL_CODE_STANDBY_PHASE",
+            Self::PlanUnderWay => "REFUSAL_CODE_PLAN_UNDER_WAY",
+            Self::BackupUnderWay => "REFUSAL_CODE_BACKUP_UNDER_WAY",
+            Self::ImportUnderWay => "REFUSAL_CODE_IMPORT_UNDER_WAY",
+            Self::ImportUnknown => "REFUSAL_CODE_IMPORT_UNKNOWN",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3202,6 +3380,10 @@ impl RefusalCode {
             "REFUSAL_CODE_USER_UNKNOWN" => Some(Self::UserUnknown),
             "REFUSAL_CODE_STANDBY" => Some(Self::Standby),
             "REFUSAL_CODE_STANDBY_PHASE" => Some(Self::StandbyPhase),
+            "REFUSAL_CODE_PLAN_UNDER_WAY" => Some(Self::PlanUnderWay),
+            "REFUSAL_CODE_BACKUP_UNDER_WAY" => Some(Self::BackupUnderWay),
+            "REFUSAL_CODE_IMPORT_UNDER_WAY" => Some(Self::ImportUnderWay),
+            "REFUSAL_CODE_IMPORT_UNKNOWN" => Some(Self::ImportUnknown),
             _ => None,
         }
     }

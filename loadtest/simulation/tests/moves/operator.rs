@@ -105,7 +105,8 @@ impl World {
             };
             rule.as_ref().is_some_and(same) || self.rng.u8(..4) == 0
         });
-        let change = pb::PlacementEdit { remove, add: rule.into_iter().collect() };
+        let change =
+            pb::PlacementEdit { remove, add: rule.into_iter().collect(), must_fit: Vec::new() };
         // This may be refused because another change is in progress.
         self.apply(Change::PlacementEdit(change), 0);
     }

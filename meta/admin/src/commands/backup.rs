@@ -1,6 +1,7 @@
 //! `codis-admin backup`: the leader makes backups, and this program reads them.
 
 use super::Session;
+use super::operation::WaitReport;
 use super::restore::{Export, Restore};
 use crate::cli::Consent;
 use crate::output::backups::{self, Listed};
@@ -13,6 +14,7 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_service::config::Period;
 use codis_state::backups::{Location, TIME_S_MAX};
+use codis_state::operations::Kind;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -304,8 +306,9 @@ impl Session {
     }
 
     async fn await_backup(&mut self, id: u64) -> Result<meta::BackupResult, Failure> {
-        let mut said = Instant::now();
+        let (mut said, mut report) = (Instant::now(), WaitReport::new(Kind::Backup));
         loop {
+            report.update(self).await?;
             let status = self.backups().await?;
             let stored = status.stored.unwrap_or_default();
             if stored.ordered.is_none_or(|order| order.id != id) {

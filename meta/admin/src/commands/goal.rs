@@ -5,9 +5,10 @@ use super::shape::LOOK_EVERY;
 use crate::{Failure, output};
 use codis_conventions::text::count;
 use codis_member::client::{Api, ClientError};
-use codis_problems::{Code, Problem, problem};
+use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::goal::Phase;
+use codis_state::operations::Kind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,8 @@ use std::time::{Duration, Instant};
 const QUIET: Duration = Duration::from_secs(1);
 
 /// The waits that may never end without an operator.
-const OBSTACLES: [Code; 13] = [
+const OBSTACLES: [Code; 14] = [
+    Code::AwaitsNewReplica,
     Code::StepRefused,
     Code::SpareSilent,
     Code::ServerHasKeys,
@@ -83,34 +85,16 @@ impl Session {
         Ok(self.client.call(api::GetMovesRequest {}, Api::get_moves).await?.keys_evicted)
     }
 
-    /// Adds what holds up moves and rules to the waits for them, and says whether moves are paused.
-    async fn with_causes(
-        &mut self,
-        mut waits: Vec<Problem>,
-    ) -> Result<(Vec<Problem>, bool), ClientError> {
+    /// Adds what holds up moves and rules to the waits for them.
+    async fn with_causes(&mut self, mut waits: Vec<Problem>) -> Result<Vec<Problem>, ClientError> {
         let has = |code: Code| waits.iter().any(|it| code.is_of(it));
-        let (has_moves, has_rules) =
-            (has(Code::AwaitsMoves) || has(Code::AwaitsOldCopies), has(Code::AwaitsRules));
-        if has_rules {
-            let placement =
-                self.client.call(api::GetPlacementRequest {}, Api::get_placement).await?;
-            let failed = placement.change.filter(|change| !change.failure.is_empty());
+        if [Code::AwaitsMoves, Code::AwaitsOldCopies, Code::AwaitsRules].into_iter().any(has) {
+            let kinds = [Kind::Move, Kind::Sweep, Kind::Rules, Kind::RulesSweep].map(Kind::name);
+            let listed = self.operations().await?.operations.into_iter();
             waits
-                .extend(failed.map(|change| problem!(PlacementPending { reason: change.failure })));
+                .extend(listed.filter(|it| kinds.contains(&&*it.kind)).flat_map(|it| it.obstacles));
         }
-        if !has_moves {
-            return Ok((waits, false));
-        }
-        let moves = self.client.call(api::GetMovesRequest {}, Api::get_moves).await?;
-        waits.extend(moves.problems);
-        waits.extend(moves.sources.into_iter().filter_map(|source| source.problem));
-        let failures =
-            moves.moves.iter().filter_map(|it| Some((it.slot, &it.action.as_ref()?.failure)));
-        let failed = failures.filter(|(_, reason)| !reason.is_empty() && !moves.paused);
-        if let Some((first, reason)) = failed.clone().next() {
-            waits.push(problem!(MovesFailed { count: failed.count(), first, reason }));
-        }
-        Ok((waits, moves.paused))
+        Ok(waits)
     }
 
     async fn follow_goal_to_the_end(
@@ -134,6 +118,12 @@ impl Session {
                     // A new leader counts from 0.
                     let now = self.evicted().await?;
                     self.warn_of_evictions(now.checked_sub(evicted).unwrap_or(now));
+                    if goal.amendments > 0 {
+                        self.output.said(
+                            "note: later commands have changed the plan, and stay in effect: see \
+                             `codis-admin history`",
+                        );
+                    }
                     for (server, keys) in &goal.left_keys {
                         self.output.said(&format!(
                             "warning: {server} has left with {} that no move has taken along. \
@@ -148,7 +138,7 @@ impl Session {
                 }
                 Phase::Running if began.elapsed() < QUIET => {}
                 Phase::Running => {
-                    let (waits, is_paused) = self.with_causes(shape.waits).await?;
+                    let waits = self.with_causes(shape.waits).await?;
                     if let Some(obstacle) = obstacles.lasting(&waits, Instant::now(), limit) {
                         return Ok(Err(Failure::Said(format!(
                             "the product cannot take this shape: {}\nThe leader keeps trying. \
@@ -158,7 +148,6 @@ impl Session {
                         ))));
                     }
                     let mut waits: Vec<String> = waits.iter().map(output::problem).collect();
-                    waits.extend(is_paused.then(|| "moves are paused".to_owned()));
                     // Texts that differ only in their figures are one cause.
                     let cause = |text: &String| {
                         text.split(' ')
@@ -177,6 +166,7 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use codis_problems::problem;
 
     #[test]
     fn only_an_obstacle_that_lasts_ends_the_wait() {

@@ -1,6 +1,7 @@
 //! `codis-admin import` and `codis-admin verify`
 
 use super::Session;
+use super::import_record::{describe, recorded};
 use super::stops::Stops;
 use crate::Failure;
 use crate::output::ImportBar;
@@ -171,6 +172,10 @@ impl Session {
         };
         let progress = Arc::new(Progress::default());
         let (stop, stopped) = watch::channel(false);
+        let is_untouched = || {
+            let seen = progress.seen();
+            seen.keys == 0 && seen.commands == 0
+        };
         if let Some(file) = rdb.or(aof) {
             if !file.exists() && file.to_string_lossy().contains("://") {
                 return Err(Failure::Said(
@@ -178,23 +183,34 @@ impl Session {
                 ));
             }
             drop(stopped);
+            let import = describe(&file.to_string_lossy(), &scope, Vec::new());
+            let record = self.begin_record(&scope, import).await?;
             let work = codis_import::import_file(&file, &settings, progress.clone());
-            self.show(work, &progress, &stop).await?;
-            lacking(&progress)?;
+            let work =
+                async { self.show(work, &progress, &stop).await.and_then(|_| lacking(&progress)) };
+            recorded(record, (&progress, is_untouched), work).await?;
             self.output.said("nothing is missing");
             return Ok(());
         }
+        let names = Vec::from_iter(from.iter().map(Server::name)).join(", ");
+        let databases = from.iter().map(|it| Some(settings.scope.database(it.database?)));
+        let databases = databases.collect::<Option<_>>().unwrap_or_default();
         let sources = found(from, import.from_auth_file.as_deref(), &scope).await?;
+        let record = self.begin_record(&scope, describe(&names, &scope, databases)).await?;
         let work = codis_import::import(sources, &settings, progress.clone(), stopped);
-        let outcome = self.show(work, &progress, &stop).await?;
+        let work = async { Self::judge(self.show(work, &progress, &stop).await?, &progress) };
+        recorded(record, (&progress, is_untouched), work).await?;
+        self.output.said("nothing is missing: switch your clients now");
+        Ok(())
+    }
+
+    /// Fails unless the product has all that the sources have.
+    fn judge(outcome: Outcome, progress: &Progress) -> Result<(), Failure> {
         if matches!(outcome, Outcome::Complete | Outcome::Leftovers) {
-            lacking(&progress)?;
+            lacking(progress)?;
         }
         match outcome {
-            Outcome::Complete => {
-                self.output.said("nothing is missing: switch your clients now");
-                Ok(())
-            }
+            Outcome::Complete => Ok(()),
             Outcome::Leftovers => Err(Failure::Said(
                 "nothing is missing, but a snapshot was copied again: keys that clients deleted \
                  meanwhile may still be in the product. Run `codis-admin verify`, which names \

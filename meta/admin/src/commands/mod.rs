@@ -6,10 +6,12 @@ mod config;
 mod goal;
 mod group;
 mod import;
+mod import_record;
 mod keys;
 mod loss;
 mod meta;
 mod moves;
+mod operation;
 mod placement;
 mod proxy;
 mod recover;
@@ -33,6 +35,7 @@ pub(crate) use import::{Import, Verify};
 pub(crate) use keys::KeysCommand;
 pub(crate) use loss::LossCommand;
 pub(crate) use meta::MetaCommand;
+pub(crate) use operation::OperationCommand;
 pub(crate) use placement::PlacementCommand;
 pub(crate) use proxy::ProxyCommand;
 pub(crate) use risk::RiskCommand;
@@ -84,6 +87,7 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Export => session.export_shape().await,
         Command::Adopt { dashboard, consent } => session.adopt(&dashboard, consent).await,
         Command::Spare(command) => session.spare(command).await,
+        Command::Operation(command) => session.operation(command).await,
         Command::Loss(command) => session.loss(command).await,
         Command::Risk(command) => session.risk(command).await,
         Command::User(command) => session.user(command).await,

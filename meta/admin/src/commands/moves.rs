@@ -1,6 +1,7 @@
 //! Moving slots, and waiting until they have moved.
 
 use super::Session;
+use super::operation::WaitReport;
 use crate::cli::{Consent, Wait};
 use crate::confirm::{self, Answer};
 use crate::output::{self, MoveBar};
@@ -10,6 +11,7 @@ use codis_conventions::text::count;
 use codis_member::client::Api;
 use codis_problems::{Code, Notes as _, problem};
 use codis_proto::admin::v1 as api;
+use codis_state::operations::Kind;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -217,7 +219,7 @@ impl Session {
         let mut no_room = Vec::new();
         if !plan.moves.is_empty() {
             let moves = plan.moves.clone();
-            let request = api::MigrateSlotsRequest { moves, ..Default::default() };
+            let request = api::MigrateSlotsRequest { moves, drain_gid, ..Default::default() };
             let checked = self.check(&request).await?;
             let parted = parted(&checked);
             plan.notes.extend(checked.room.into_iter().chain(checked.notes));
@@ -226,7 +228,7 @@ impl Session {
             plan = plan.with_notes(parted.map(|details| problem!(PlanBreaksRequests { details })));
             (no_room, plan.memory) = (checked.no_room, checked.memory);
         }
-        let is_empty = plan.moves.is_empty() && plan.assignments.is_empty();
+        let is_empty = plan.moves.is_empty() && plan.assignments.is_empty() && !plan.amends;
         let is_run = consent.confirm && !is_empty;
         if self.output.is_for_people() || !is_run {
             self.output
@@ -252,9 +254,13 @@ impl Session {
         }
         let slots = count(plan.moves.len(), "slot");
         awaited.extend(plan.moves.iter().map(|one| (one.slot, one.to)));
-        let request = api::MigrateSlotsRequest { moves: plan.moves, ..Default::default() };
+        let request =
+            api::MigrateSlotsRequest { moves: plan.moves, drain_gid, ..Default::default() };
         let assigned: u32 = plan.assignments.iter().map(|range| range.end - range.beg + 1).sum();
         let question = match assigned {
+            0 if plan.amends => {
+                format!("this moves {slots}, and keeps all others away from group {drain_gid}")
+            }
             0 => format!("this moves {slots}"),
             _ => format!("this assigns {}, and moves {slots}", count(assigned, "offline slot")),
         };
@@ -274,13 +280,21 @@ impl Session {
             changed = next.with_notes(changed.problems);
         }
         let what = format!("{} assigned", count(assigned, "slot"));
-        if request.moves.is_empty() {
+        if request.moves.is_empty() && !plan.amends {
             return self.changed(&what, &changed);
         } else if assigned > 0 {
             self.output.said(&output::changed(&what, &changed));
         }
         self.make_moves(request, &format!("{slots} will move"), follow).await?;
-        if follow.wait { self.follow(awaited).await } else { Ok(()) }
+        if !follow.wait {
+            return Ok(());
+        }
+        if plan.amends {
+            // The leader may have sent some of the group's slots elsewhere meanwhile.
+            let leaving = self.moves().await?.moves.into_iter().filter(|one| one.from == drain_gid);
+            awaited.extend(leaving.filter_map(|one| Some((one.slot, one.action?.target))));
+        }
+        self.follow(awaited).await
     }
 
     /// Queues moves, and reports it; `what` describes them.
@@ -329,7 +343,7 @@ impl Session {
         let first = self.moves().await?;
         let mut bar = MoveBar::new(self.output.is_for_people());
         let mut moves = first.clone();
-        let began = Instant::now();
+        let (began, mut report) = (Instant::now(), WaitReport::new(Kind::Move));
         loop {
             let progress = Progress::of(&awaited, &first, &moves);
             bar.show(&self.output, &moves, &progress)?;
@@ -337,6 +351,7 @@ impl Session {
                 break;
             }
             tokio::time::sleep((began.elapsed() / 20).clamp(LOOK_MIN, LOOK_EVERY)).await;
+            report.update(self).await?;
             moves = self.moves().await?;
         }
         bar.finish();

@@ -2,6 +2,7 @@
 
 use super::Session;
 use super::moves::refuse_lost;
+use super::operation::WaitReport;
 use super::shape::PLAN_TIME;
 use crate::cli::Consent;
 use crate::confirm::{self, Answer};
@@ -12,6 +13,7 @@ use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_state::compatibility::Compatibility;
+use codis_state::operations::Kind;
 use codis_state::placement::{
     Program, extended, programs, replaced_by, shadowing, shown, whole_database,
 };
@@ -338,8 +340,9 @@ impl Session {
     /// Waits until no change of rules is pending, and the moved keys are safe. Reports what holds
     /// it up.
     async fn await_rules(&mut self) -> Result<(), Failure> {
-        let mut said = String::new();
+        let (mut said, mut report) = (String::new(), WaitReport::new(Kind::Rules));
         while let Some(change) = self.get_placement().await?.change {
+            report.update(self).await?;
             if change.failure != said && !change.failure.is_empty() {
                 self.output.said(&format!("not yet: {}", change.failure));
                 said = change.failure;

@@ -3,6 +3,7 @@
 use super::Session;
 use super::backup::Source;
 use super::import::{NAMED_MAX, OnConflict, Scope, lacking, which};
+use super::import_record::{describe, recorded};
 use super::restore_settings::{Missing, user_commands};
 use super::stops::Stops;
 use crate::cli::Consent;
@@ -16,7 +17,8 @@ use codis_conventions::text::count;
 use codis_import::{Coverage, Differences, Extra, Progress, Settings, Surplus};
 use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
-use codis_proto::meta::v1::BackupResult;
+use codis_proto::meta::v1::{BackupResult, Import};
+use std::cell::Cell;
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
@@ -282,15 +284,32 @@ impl Session {
             self.refuse_conflicts(plan.conflicts.as_ref(), "nothing was done")?;
         }
         stops.interrupt(ask(exact, consent.confirm)).await?;
-        if plan.new_rules > 0 {
-            stops.interrupt(self.edit(missing.replaced, missing.rules, consent, false)).await?;
+        let databases = moment.only_db.iter().map(|it| settings.scope.database(*it)).collect();
+        let import =
+            Import { is_restore: true, ..describe(&moment.source.from, &scope, databases) };
+        let record = stops.interrupt(self.begin_record(&scope, import)).await?;
+        let progress = Arc::new(Progress::default());
+        let is_untouched = Cell::new(true);
+        let write = async {
+            if plan.new_rules > 0 {
+                stops.interrupt(self.edit(missing.replaced, missing.rules, consent, false)).await?;
+            }
+            is_untouched.set(false);
+            if let Some(surplus) = surplus.as_ref().filter(|_| exact) {
+                // First, because the servers may need the room.
+                let deleted = stops.interrupt(async { Ok(surplus.delete().await?) }).await?;
+                self.output.said(&format!("deleted {}", count(deleted.all.count, "item")));
+            }
+            let has_keys = plan.conflicts.is_some();
+            self.write_keys((&path, &progress), &settings, on_conflict, has_keys).await
+        };
+        recorded(record, (&progress, || is_untouched.get()), write).await?;
+        // It has run to its end, and a repetition would not change the following.
+        lacking(&progress)?;
+        if on_conflict == OnConflict::Stop && progress.seen().skipped > 0 {
+            let conflicts = codis_import::conflicts(&path, &settings).await?;
+            self.refuse_conflicts(conflicts.as_ref(), "all others are restored")?;
         }
-        if let Some(surplus) = surplus.as_ref().filter(|_| exact) {
-            // First, because the servers may need the room.
-            let deleted = stops.interrupt(async { Ok(surplus.delete().await?) }).await?;
-            self.output.said(&format!("deleted {}", count(deleted.all.count, "item")));
-        }
-        self.write_keys(&path, &settings, on_conflict, plan.conflicts.is_some()).await?;
         let remaining = match &surplus {
             Some(surplus) => Stops::new()?.interrupt(async { Ok(surplus.find().await?) }).await?,
             None => Extra::default(),
@@ -308,7 +327,7 @@ impl Session {
 
     async fn write_keys(
         &mut self,
-        path: &Path,
+        (path, progress): (&Path, &Arc<Progress>),
         settings: &Settings,
         chosen: OnConflict,
         has_keys: bool,
@@ -318,16 +337,10 @@ impl Session {
             OnConflict::Stop if has_keys => codis_import::OnConflict::Skip,
             chosen => chosen.into(),
         };
-        let (settings, progress) =
-            (Settings { on_conflict, ..settings.clone() }, Arc::new(Progress::default()));
+        let settings = Settings { on_conflict, ..settings.clone() };
         let work = codis_import::import_own_file(path, &settings, progress.clone());
         // Nobody listens to this channel, so the first signal ends it.
-        self.show(work, &progress, &watch::Sender::new(false)).await?;
-        lacking(&progress)?;
-        if chosen == OnConflict::Stop && progress.seen().skipped > 0 {
-            let conflicts = codis_import::conflicts(path, &settings).await?;
-            self.refuse_conflicts(conflicts.as_ref(), "all others are restored")?;
-        }
+        self.show(work, progress, &watch::Sender::new(false)).await?;
         Ok(())
     }
 

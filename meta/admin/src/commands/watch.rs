@@ -12,10 +12,21 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How long to wait before a closed stream is reopened.
 const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
+/// How long `history` waits for the list of running operations.
+const LIST_MAX: Duration = Duration::from_secs(1);
+
 impl Session {
     pub(super) async fn history(&mut self) -> Result<(), Failure> {
         let history = self.client.call(api::GetHistoryRequest::default(), Api::get_history).await?;
-        self.output.answer("codis.admin.v1.History", &history, || output::history(&history))
+        self.output.answer("codis.admin.v1.History", &history, || output::history(&history))?;
+        // Any member has a history, but only a leader has the list.
+        if self.output.is_for_people()
+            && let Ok(Ok(listed)) = tokio::time::timeout(LIST_MAX, self.operations()).await
+            && let Some(text) = output::operations(&listed)
+        {
+            eprintln!("{text}");
+        }
+        Ok(())
     }
 
     /// Prints changes until the reader or the operator stops it. Continues on another member if

@@ -12,6 +12,7 @@ mod import;
 mod losses;
 mod memory;
 mod moves;
+mod operations;
 mod progress;
 pub(crate) mod restore;
 mod risks;
@@ -34,6 +35,7 @@ pub(crate) use import::ImportBar;
 pub(crate) use losses::losses;
 pub(crate) use memory::memory;
 pub(crate) use moves::{moves, plan, unsafe_move};
+pub(crate) use operations::operations;
 pub(crate) use progress::SyncBar;
 pub(crate) use risks::risks;
 pub(crate) use tables::{

@@ -64,6 +64,7 @@ pub(crate) fn status(status: &api::Status) -> String {
     }
     parts.extend(status.backups.iter().flat_map(super::backups::status));
     parts.extend(status.standby.iter().flat_map(super::standby::lines));
+    parts.extend(status.operations.as_ref().and_then(super::operations::in_status));
     parts.extend(status.survival.as_ref().map(|survival| survival.text.clone()));
     for problem in super::problems(status) {
         let word = if problem.is_severe { "warning" } else { "note" };

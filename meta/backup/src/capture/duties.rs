@@ -47,15 +47,39 @@ impl From<BackupError> for Failed {
     }
 }
 
+/// Waits until no restore runs, or is left half done. Returns the newest state.
+async fn after_restores(shared: &Shared, kind: Kind) -> crate::Result<View> {
+    let say = |why: &str| {
+        if kind != Kind::Manual {
+            why.clone_into(&mut shared.failure.lock());
+        }
+    };
+    loop {
+        let view = shared.product.view(true).await?;
+        let Some(why) = &view.restore else { return Ok(view) };
+        say(why);
+        sleep(PAUSE_MIN).await;
+        say("");
+    }
+}
+
 /// Writes a series up to its first mark. If that fails, its files are deleted.
 async fn make(shared: &Arc<Shared>, url: &str, kind: Kind) -> Result<Made, Failed> {
-    if shared.product.view(true).await?.layout.owners().next().is_none() {
+    let before = after_restores(shared, kind).await?;
+    if before.layout.owners().next().is_none() {
         return Err(BackupError::from("no group has slots".to_owned()).into());
     }
     let store = shared.claim(url, kind).await?;
     let series = SeriesName::new(moment::now(), kind);
     let mut running = Running::begin(shared, &store, series.clone()).await?;
-    match running.first_mark().await {
+    let made = async {
+        let result = running.first_mark().await?;
+        match shared.product.view(true).await?.restore_id_last == before.restore_id_last {
+            true => Ok(result),
+            false => Err(BackupError::RestoreBegun),
+        }
+    };
+    match made.await {
         Ok(result) => {
             tracing::info!("the backup {} is complete", store.url(&result.series));
             Ok(Made { running, result: pb::BackupResult { url: url.to_owned(), ..result } })

@@ -29,6 +29,7 @@ use codis_client::Dialer;
 use codis_proto::admin::v1::BackupWork;
 use codis_proto::link::v1::order::What;
 use codis_proto::meta::v1 as pb;
+use codis_state::operations::{self, Kind as OperationKind, Wanted};
 pub use cut::{CUT_LEAD_MS, Cut, Cuts, cut_after, until_next_cut};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -90,6 +91,14 @@ pub struct View {
     /// A move of cluster version 1 is running, whose keys are on either group.
     is_migrating: bool,
     backups: pb::Backups,
+    /// The restore that keeps a new series from beginning, and the id of the last one.
+    restore: Option<String>,
+    restore_id_last: u64,
+}
+
+/// Why a backup would have a half-restored product.
+fn restore_in_the_way(state: &pb::State) -> Option<String> {
+    operations::obstacle(state, Wanted::Backup, OperationKind::Restore).map(|it| it.message)
 }
 
 impl View {
@@ -108,6 +117,8 @@ impl View {
             runs: state.groups.values().filter_map(run).collect(),
             is_migrating: phases.any(|phase| matches!(phase, pb::slot_action::Phase::Migrating(_))),
             backups: state.backups.clone().unwrap_or_default(),
+            restore: restore_in_the_way(state),
+            restore_id_last: state.restore_id_last,
         }
     }
 

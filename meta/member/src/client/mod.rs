@@ -115,12 +115,24 @@ impl Client {
         })
     }
 
+    /// A client of the same group, for calls that are made beside those of this one.
+    #[must_use]
+    pub fn another(&self) -> Self {
+        Self {
+            dialer: self.dialer.clone(),
+            members: self.members.clone(),
+            connected: None,
+            client: fastrand::u64(1..),
+            ..*self
+        }
+    }
+
     /// The options of a new change: a new request id, and a wait of `wait` for the proxies.
     pub fn change(&mut self, wait: Duration) -> api::Call {
         self.requests += 1;
         let id = api::RequestId { client: self.client, request: self.requests };
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        api::Call { id: Some(id), expect_epoch: 0, wait_ms, operator: operator() }
+        api::Call { id: Some(id), wait_ms, operator: operator(), ..api::Call::default() }
     }
 
     /// Makes a call on any member that accepts it.
@@ -157,14 +169,8 @@ impl Client {
         method: impl AsyncFn(&mut Api, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Vec<A> {
         let ask = async |member: &String| {
-            let mut alone = Self {
-                dialer: self.dialer.clone(),
-                members: vec![member.clone()],
-                current: 0,
-                connected: None,
-                answered: false,
-                ..*self
-            };
+            let members = vec![member.clone()];
+            let mut alone = Self { members, current: 0, answered: false, ..self.another() };
             let mut times = Times::new(time, Duration::ZERO);
             alone.attempt(&mut times, request.clone(), &method).await.ok()
         };

@@ -22,6 +22,7 @@
 //!   of the data while this member leads. `libraries`: adds checks to function libraries.
 //! - `counters`: events, for the metrics. `finder`: the latest list of proxies. `tries`: wrong
 //!   passwords. `votes`: gives new members their vote. `recovery`: checks a restored topology.
+//! - `imports`: notices imports and restores whose commands are silent.
 //! - `accept`: accepts connections and limits unauthenticated ones. [`Tls`]: the certificate of the
 //!   port.
 //! - `deadline`: how long a call may take.
@@ -41,6 +42,7 @@ mod finder;
 pub(crate) mod forward;
 mod health;
 pub(crate) mod http;
+mod imports;
 mod libraries;
 mod link;
 mod link_service;

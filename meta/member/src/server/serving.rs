@@ -15,6 +15,7 @@ use super::backups::{self, Backups, ServerAccess};
 use super::certificates::{AskMembers, Certificates, OwnCertificates};
 use super::counters::Counters;
 use super::finder::Finder;
+use super::imports::{Renewals, WatchImports};
 use super::libraries::Libraries;
 use super::link::Links;
 use super::live::Live;
@@ -82,6 +83,7 @@ pub(crate) struct Serving {
     pub(super) backups: Arc<Backups>,
     pub(super) libraries: Arc<Libraries>,
     pub(super) requests_seen: Arc<RequestsSeen>,
+    pub(super) renewals: Arc<Renewals>,
     pub(super) standby: Standby,
     pub(super) shape: parking_lot::Mutex<Findings>,
     /// The host names of members, proxies and sentinels.
@@ -219,6 +221,8 @@ impl Services {
         let libraries = Libraries::start(&node, (&links, &servers), &product, &mut tasks);
         let requests_seen = RequestsSeen::new(&links);
         tasks.spawn(node.clone().drive(StoreRequests(node.clone(), Arc::clone(&requests_seen))));
+        let renewals = Arc::<Renewals>::default();
+        tasks.spawn(node.clone().drive(WatchImports(node.clone(), Arc::clone(&renewals))));
         let standby = standby::of(&node, (&peers, &links), product, (standby, &about));
         tasks.spawn(node.clone().drive(standby.job()));
         let (finder, hosts) = (Finder::default(), Arc::<Names>::default());
@@ -240,6 +244,7 @@ impl Services {
             backups,
             libraries,
             requests_seen,
+            renewals,
             standby,
             shape: parking_lot::Mutex::default(),
             hosts,

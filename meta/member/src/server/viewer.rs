@@ -8,7 +8,7 @@ use crate::auth::Guard;
 
 /// The calls of `admin.proto` that a read-only login may make. They change nothing, and cost
 /// little.
-const READS: [&str; 20] = [
+const READS: [&str; 21] = [
     "FindProxies",
     "GetBackups",
     "GetHistory",
@@ -22,6 +22,7 @@ const READS: [&str; 20] = [
     "GetStatus",
     "ListBackups",
     "ListGroups",
+    "ListOperations",
     "ListProxies",
     "ListSentinels",
     "ListSlots",

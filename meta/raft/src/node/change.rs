@@ -1,5 +1,6 @@
 //! Makes changes: proposes them, and retries when their result is unknown.
 
+use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -46,42 +47,61 @@ pub enum ChangeError {
 /// The result of a proposal.
 pub(super) type Ended = Result<pb::Outcome, ChangeError>;
 
+/// A change on its way. It is on the heap, because a command has kilobytes. In an unoptimised build,
+/// each caller would keep room for several on the stack, and so would each of its callers.
+pub type Pending<'a> = Pin<Box<dyn Future<Output = Ended> + Send + 'a>>;
+
 impl Node {
     /// Makes a change. Retries until `deadline` if the group could not accept it or did not report
     /// a result. The change runs at most once.
     ///
     /// # Errors
     /// See [`ChangeError`].
-    pub async fn change(
+    pub fn change(
         &self,
         id: Option<RequestId>,
         expect_epoch: u64,
         change: Change,
         deadline: Instant,
-    ) -> Result<pb::Outcome, ChangeError> {
-        self.change_for("", id, expect_epoch, change, deadline).await
+    ) -> Pending<'_> {
+        self.change_for("", id, expect_epoch, change, deadline)
     }
 
     /// Like [`Node::change`], with the name of the `operator` for the history.
     ///
     /// # Errors
     /// See [`ChangeError`].
-    pub async fn change_for(
+    pub fn change_for(
         &self,
         operator: &str,
         id: Option<RequestId>,
         expect_epoch: u64,
         change: Change,
         deadline: Instant,
-    ) -> Result<pb::Outcome, ChangeError> {
-        let id = id.unwrap_or_else(|| self.draw_request());
+    ) -> Pending<'_> {
+        let (operator, change) = (operator.to_owned(), Some(change));
+        let command = pb::Command { operator, expect_epoch, change, ..pb::Command::default() };
+        self.submit(id, command, deadline)
+    }
+
+    /// Like [`Node::change`], for a command that lacks only its id, its time and its versions.
+    ///
+    /// # Errors
+    /// See [`ChangeError`].
+    pub fn submit(
+        &self,
+        id: Option<RequestId>,
+        command: pb::Command,
+        deadline: Instant,
+    ) -> Pending<'_> {
+        let RequestId { client, request } = id.unwrap_or_else(|| self.draw_request());
+        Box::pin(self.retry(Box::new(pb::Command { client, request, ..command }), deadline))
+    }
+
+    async fn retry(&self, command: Box<pb::Command>, deadline: Instant) -> Ended {
         let mut unknown = false;
         loop {
-            let command = pb::Command {
-                operator: operator.to_owned(),
-                ..command(id, expect_epoch, change.clone())
-            };
-            let refusal = match timeout_at(deadline, self.propose(command)).await {
+            let refusal = match timeout_at(deadline, self.propose(command.clone())).await {
                 Err(_elapsed) => return Err(ChangeError::Unknown),
                 Ok(Err(ChangeError::Unknown)) => {
                     unknown = true;
@@ -114,8 +134,10 @@ impl Node {
     ///
     /// # Errors
     /// See [`ChangeError`].
-    pub async fn step(&self, change: Change) -> Result<pb::Outcome, ChangeError> {
-        self.propose(command(RequestId { client: 0, request: 0 }, 0, change)).await
+    pub fn step(&self, change: Change) -> Pending<'_> {
+        Box::pin(
+            self.propose(Box::new(pb::Command { change: Some(change), ..pb::Command::default() })),
+        )
     }
 
     fn draw_request(&self) -> RequestId {
@@ -123,21 +145,11 @@ impl Node {
         RequestId { client: self.client, request }
     }
 
-    async fn propose(&self, command: pb::Command) -> Ended {
+    async fn propose(&self, mut command: Box<pb::Command>) -> Ended {
         self.refuse_if_unfit().map_err(ChangeError::NotTaken)?;
-        answered(self.ask(|answer| Request::Propose(Box::new(command), answer)).await??)
-    }
-}
-
-fn command(id: RequestId, expect_epoch: u64, change: Change) -> pb::Command {
-    pb::Command {
-        client: id.client,
-        request: id.request,
-        time_unix_ms: unix_ms(),
-        expect_epoch,
-        change: Some(change),
         // The member's thread adds the versions, because it has the state.
-        ..pb::Command::default()
+        command.time_unix_ms = unix_ms();
+        answered(self.ask(|answer| Request::Propose(command, answer)).await??)
     }
 }
 

@@ -34,7 +34,7 @@ use tokio::time::timeout;
 
 use crate::{Change, Config, Envelope, Progress, Refusal, Role, Status};
 
-pub use change::{ChangeError, RequestId, unix_ms};
+pub use change::{ChangeError, Pending, RequestId, unix_ms};
 use history::History;
 pub use jobs::{Job, JobError, Wake};
 pub use machine::Accepted;

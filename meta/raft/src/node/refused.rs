@@ -19,6 +19,7 @@ fn code(rule: Rule) -> Code {
         | Rule::ProxyUnknown
         | Rule::SentinelUnknown
         | Rule::UserUnknown
+        | Rule::ImportUnknown
         | Rule::SettingUnknown => Code::NotFound,
         // Temporary: a member creates the product as soon as a new group has a leader.
         Rule::NoProduct => Code::Unavailable,

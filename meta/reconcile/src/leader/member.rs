@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
+use futures_util::FutureExt as _;
 use pb::RefusalCode;
 use pb::command::Change;
 use tokio::time::{Instant, timeout};
@@ -87,27 +88,26 @@ impl Member for Node {
         self.read_stale(|state| look(state.data())).await.map_err(|_| Lost)
     }
 
-    async fn step(
+    fn step(
         &self,
         change: Change,
         expect_epoch: u64,
-    ) -> Result<Result<pb::Outcome, RefusalCode>, Lost> {
-        let answer = match expect_epoch {
-            0 => self.step(change).await,
+    ) -> impl Future<Output = Result<Result<pb::Outcome, RefusalCode>, Lost>> + Send {
+        let pending = match expect_epoch {
+            0 => self.step(change),
+            // Without a name, the history would take it for an operator's change.
             _ => {
-                // Without a name, the history would take it for an operator's change.
-                let deadline = Instant::now() + STEP_MAX;
-                self.change_for("the leader", None, expect_epoch, change, deadline).await
+                self.change_for("the leader", None, expect_epoch, change, Instant::now() + STEP_MAX)
             }
         };
-        match answer {
+        pending.map(|answer| match answer {
             Ok(outcome) => Ok(Ok(outcome)),
             Err(ChangeError::Refused(refusal)) => {
-                tracing::debug!("a step of the driver was refused: {refusal}");
+                tracing::debug!("a step of the reconciler was refused: {refusal}");
                 Ok(Err(refusal.code))
             }
             Err(_) => Err(Lost),
-        }
+        })
     }
 
     async fn step_down(&self) {

@@ -18,6 +18,7 @@ mod batch;
 mod begin;
 mod bulk;
 mod eviction;
+mod flushes;
 mod lane;
 mod notifications;
 mod pace;
@@ -124,6 +125,8 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     has_new_functions: bool,
     /// The source has run a write whose keys are unknown.
     lost_track: bool,
+    /// The databases that were flushed, and whose copies have not been removed yet.
+    flushed: BTreeSet<u32>,
     /// Set when another copy failed that must end together with this one.
     pub(super) stop: Arc<AtomicBool>,
     /// Targets that cannot take the copies, with the reasons.
@@ -200,6 +203,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             is_broken: false,
             has_new_functions: true,
             lost_track: false,
+            flushed: BTreeSet::new(),
             stop: Arc::default(),
             blocked: BTreeMap::new(),
             applied: 0,
@@ -385,7 +389,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let until = self.mover.net.now() * 2 - began;
         self.copy_pieces(until).await?;
         self.is_broken = false;
-        Ok(())
+        self.handle_flushes().await
     }
 
     /// Reads what the source has written, reads some keys, and writes those of the previous step.
@@ -547,12 +551,16 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
 
     /// Records which keys the source has written to.
     async fn read_written(&mut self, patience: Duration) -> Result<(), Trouble> {
-        let Self { keys, large, given_up, destinations, snapshot, .. } = self;
+        let Self { keys, large, given_up, destinations, snapshot, flushed, .. } = self;
         let (lost_track, has_new_functions) = (&mut self.lost_track, &mut self.has_new_functions);
         let tell = |command: &Command<'_>, touched: Touched<'_>| match touched {
             Touched::Everything => *lost_track = true,
             _ if indexes::creates_one(command) && !destinations.whole_databases().is_empty() => {
                 *lost_track = true;
+            }
+            Touched::Database(database) => {
+                large.retain(|named, _| named.0 != database);
+                flushed.insert(database);
             }
             Touched::Functions => *has_new_functions = true,
             Touched::Key(database, key) => {
@@ -667,7 +675,14 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let counters = Counters::of(&mut link).await?;
         let (target, count) = ((place.address.as_str(), link.run_id.as_str()), counters.evicted);
         self.mover.board.evicted(self.plan.source.group, target, count..count);
-        Ok(Lane::new(place, (link, file), self.plan.source.group, counters))
+        let slots = self.slots().into_iter().filter(|(_, target)| *target == place.group);
+        let counts = ForeignCounts::of_group(self.plan.source.group, slots.map(|(slot, _)| slot));
+        let mut lane = Lane::new(place, (link, file), counts, counters);
+        lane.must_fit = self.plan.must_fit.contains(&place.group);
+        if lane.must_fit {
+            lane.replica = Box::pin(self.smallest_replica(place.group)).await?;
+        }
+        Ok(lane)
     }
 
     /// Whether it can continue: no step has failed, and no target was given up.

@@ -8,7 +8,8 @@
 //! Before the first copy arrives, a mark is added under [`MARK_KEY`]. A flush removes it, which
 //! shows the migrator that copies are gone. Nothing writes the mark again: a count would come back
 //! with the next copies. The key has no time to live, because a full server may evict keys that
-//! have one.
+//! have one. The mark names the slots, so that a restored state can [find](super::interrupted) the
+//! copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,12 +29,16 @@ const MARKS: &str = "marks";
 const STAYS_MS: &str = "60000";
 pub(super) const KEEP_EVERY: Duration = Duration::from_secs(15);
 
+/// What a mark has before its slots. Marks without slots are 0.
+pub(super) const SLOTS: &str = "slots ";
+
 /// Removes what a client's script has written under the keys, unless they are hashes in which the
-/// field has a number or is missing.
+/// count is a number or is missing.
 const CLEAR: &str = "\
-for _, key in ipairs(KEYS) do
+for at, key in ipairs(KEYS) do
   local count = redis.pcall('HGET', key, ARGV[1])
-  if type(count) == 'table' or count and not (#count < 16 and string.match(count, '^-?%d+$')) then
+  if type(count) == 'table'
+    or at == 1 and count and not (#count < 16 and string.match(count, '^-?%d+$')) then
     redis.call('DEL', key)
   end
 end";
@@ -61,8 +66,8 @@ if redis.call('EXISTS', KEYS[2]) == 0 then redis.call('HDEL', KEYS[1], ARGV[1]) 
 #[derive(Debug)]
 pub(super) struct ForeignCounts {
     field: String,
-    /// The keys are copies, which need a mark.
-    marks: bool,
+    /// Set if the keys are copies, which need it.
+    mark: Option<String>,
     databases: BTreeMap<u32, Count>,
 }
 
@@ -77,12 +82,14 @@ struct Count {
 impl ForeignCounts {
     /// Counts the keys that moves have left behind.
     pub(super) fn left() -> Self {
-        Self { field: LEFT.to_owned(), marks: false, databases: BTreeMap::new() }
+        Self { field: LEFT.to_owned(), mark: None, databases: BTreeMap::new() }
     }
 
-    /// Counts copies of keys of a group.
-    pub(super) fn of_group(source: u32) -> Self {
-        Self { field: source.to_string(), marks: true, databases: BTreeMap::new() }
+    /// Counts copies of keys of a group. There are no `slots` if placement rules change.
+    pub(super) fn of_group(source: u32, slots: impl IntoIterator<Item = u32>) -> Self {
+        let slots = codis_state::ranges(slots);
+        let mark = if slots.is_empty() { "0".to_owned() } else { format!("{SLOTS}{slots}") };
+        Self { field: source.to_string(), mark: Some(mark), databases: BTreeMap::new() }
     }
 
     /// Adds `keys` to the count of a database. With 0, the count exists from then on.
@@ -123,9 +130,9 @@ impl ForeignCounts {
     pub(super) fn tell_of(&mut self, database: u32, now: Duration) -> Vec<Request> {
         let mut requests = Vec::new();
         let Some(count) = self.databases.get_mut(&database) else { return requests };
-        if self.marks && count.told.is_none() {
+        if let (Some(mark), None) = (&self.mark, count.told) {
             requests.push(request(&["EVAL", CLEAR, "2", COPY_KEY, MARK_KEY, &self.field]));
-            requests.push(request(&["HSET", MARK_KEY, &self.field, "0"]));
+            requests.push(request(&["HSET", MARK_KEY, &self.field, mark]));
             requests.push(request(&["HSET", COPY_KEY, MARKS, "1"]));
         }
         let is_old = count.told.is_none_or(|told| now.saturating_sub(told) >= KEEP_EVERY);
@@ -141,18 +148,24 @@ impl ForeignCounts {
     /// Requests the marks. The answer for a database that was flushed is nil.
     pub(super) fn ask_marks(&self) -> Vec<(u32, Request)> {
         let ask = request(&["HGET", MARK_KEY, &self.field]);
-        let databases = self.databases.keys().filter(|_| self.marks);
+        let databases = self.databases.keys().filter(|_| self.mark.is_some());
         databases.map(|database| (*database, ask.clone())).collect()
     }
 
     /// Removes the counts and the marks.
     pub(super) fn end(&mut self) -> Vec<(u32, Request)> {
-        let end = match self.marks {
-            true => request(&["EVAL", END, "2", COPY_KEY, MARK_KEY, &self.field, MARKS]),
-            false => request(&["HDEL", COPY_KEY, &self.field]),
+        let databases = Vec::from_iter(self.databases.keys().copied());
+        databases.into_iter().map(|database| self.end_of(database)).collect()
+    }
+
+    /// The same in one database.
+    pub(super) fn end_of(&mut self, database: u32) -> (u32, Request) {
+        self.databases.remove(&database);
+        let end = match self.mark {
+            Some(_) => request(&["EVAL", END, "2", COPY_KEY, MARK_KEY, &self.field, MARKS]),
+            None => request(&["HDEL", COPY_KEY, &self.field]),
         };
-        let databases = std::mem::take(&mut self.databases).into_keys();
-        databases.map(|database| (database, end.clone())).collect()
+        (database, end)
     }
 }
 
@@ -197,10 +210,10 @@ mod tests {
 
     #[test]
     fn a_mark_is_written_once_so_that_a_flush_is_noticed() {
-        let mut foreign_counts = ForeignCounts::of_group(7);
+        let mut foreign_counts = ForeignCounts::of_group(7, [1, 2, 3]);
         foreign_counts.add(3, 1);
         assert!(!foreign_counts.has_marked(3));
-        let mark = (3, request(&["HSET", MARK_KEY, "7", "0"]));
+        let mark = (3, request(&["HSET", MARK_KEY, "7", "slots 1-3"]));
         assert_eq!(foreign_counts.tell(Duration::ZERO)[1], mark);
         assert!(foreign_counts.has_marked(3));
         foreign_counts.add(3, 1);
@@ -223,7 +236,7 @@ mod tests {
             }
         };
         for source in [1, 2] {
-            let mut foreign_counts = ForeignCounts::of_group(source);
+            let mut foreign_counts = ForeignCounts::of_group(source, []);
             foreign_counts.add(0, 5);
             run(foreign_counts.tell(Duration::ZERO));
         }
@@ -237,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_mark_has_no_time_to_live_so_that_a_full_server_does_not_evict_it() {
-        let mut foreign_counts = ForeignCounts::of_group(7);
+        let mut foreign_counts = ForeignCounts::of_group(7, [1, 2, 3]);
         foreign_counts.add(0, 1);
         let requests =
             [foreign_counts.tell(Duration::ZERO), foreign_counts.tell(Duration::from_secs(15))]

@@ -32,6 +32,13 @@ impl Keys {
         self.found.is_empty() && self.written.is_empty() && self.measured.is_empty()
     }
 
+    /// Drops the keys of a database.
+    pub(super) fn forget(&mut self, database: u32) {
+        self.found.retain(|key| key.0 != database);
+        self.written.retain(|key| key.0 != database);
+        self.measured.retain(|one| one.key.0 != database);
+    }
+
     /// Takes up to `count` keys of one database to measure, and returns how many of them were
     /// written to. Written keys come first only every other time, so that the scan ends however
     /// many there are.

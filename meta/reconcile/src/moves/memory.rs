@@ -84,6 +84,12 @@ impl Memory {
         self.evicts == Evicts::Any || (self.evicts == Evicts::Expiring && self.has_expiring)
     }
 
+    /// The same server if it must not make room.
+    #[must_use]
+    pub fn without_eviction(self) -> Self {
+        Self { evicts: Evicts::Nothing, ..self }
+    }
+
     /// The bytes that copies may add without an eviction or an error; `None` if that is unknown.
     #[must_use]
     pub fn room_bytes(&self) -> Option<u64> {

@@ -32,6 +32,7 @@ mod foreign_counts;
 pub(crate) mod functions;
 mod handover;
 pub(crate) mod indexes;
+mod interrupted;
 mod keys;
 mod link;
 mod memory;
@@ -102,6 +103,9 @@ const PLACING: u32 = 0;
 /// The pseudo group that represents the search for old copies that have returned.
 const RETURNED: u32 = u32::MAX;
 
+/// The pseudo group that represents the search for copies after a restore.
+const INTERRUPTED: u32 = u32::MAX - 1;
+
 /// The pause after the group did not answer.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -133,6 +137,8 @@ pub struct Mover<'a, M, S, N> {
     saves: Saves,
     inquiries: Inquiries,
     checks: Mutex<Checks>,
+    /// The master of each group that has been asked for copies since a restore.
+    asked: Mutex<BTreeMap<u32, String>>,
     misplaced: Mutex<misplaced::Records>,
     /// For each pair of a source and a target, the run of the target in which old keys were removed
     /// last.
@@ -172,6 +178,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             saves: Saves::default(),
             inquiries: Inquiries::default(),
             checks: Mutex::default(),
+            asked: Mutex::default(),
             misplaced: Mutex::default(),
             cleared: Mutex::default(),
             plans: AsyncMutex::default(),
@@ -243,6 +250,9 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             if self.unchecked().await.is_ok_and(|groups| !groups.is_empty()) {
                 sources.push(RETURNED);
             }
+            if self.unasked().await.is_ok_and(|masters| !masters.is_empty()) {
+                sources.push(INTERRUPTED);
+            }
             for source in sources {
                 if driven.insert(source) {
                     tasks.push(self.task(source));
@@ -262,6 +272,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
         let driven = match source {
             PLACING => self.place().await,
             RETURNED => self.find_returned().await,
+            INTERRUPTED => self.find_interrupted().await,
             group => self.drive(group).await,
         };
         if driven.is_err() {

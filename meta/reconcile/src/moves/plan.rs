@@ -12,7 +12,7 @@ use codis_state::placement::Placement;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
 use codis_state::settings::{self, Setting};
 use codis_state::version::V6;
-use codis_state::{actions, recovery};
+use codis_state::{actions, eviction, recovery};
 use pb::slot_action;
 
 /// The phase of a slot's move, with the epoch that identifies it.
@@ -209,6 +209,8 @@ pub(super) struct Plan {
     /// Slots that are not being copied wait for a change of placement rules, or for the removal of
     /// its leftovers.
     pub(super) awaits_rules: bool,
+    /// The targets that must not evict keys for the copies.
+    pub(super) must_fit: Arc<BTreeSet<u32>>,
     /// The order of the newest action.
     pub(super) order_last: u64,
     /// The fence that every master must hold.
@@ -253,6 +255,7 @@ impl Plan {
         let past = !rules.leftovers_at.is_empty();
         let past = past.then(|| Arc::new(Change::of(&rules.groups, &rules.past, &rules.rules)));
         let (now, placement) = (Rules::of(state), placement(&rules.rules));
+        let must_fit = Arc::new(eviction::must_fit(state));
         let mut held: BTreeMap<u32, usize> = BTreeMap::new();
         state.slots.iter().for_each(|slot| *held.entry(slot.group).or_default() += 1);
         let plan = |source: u32| {
@@ -269,6 +272,7 @@ impl Plan {
                 placement: Arc::clone(&placement),
                 past: past.clone().filter(|_| rules.leftovers_at.contains(&source)),
                 awaits_rules,
+                must_fit: Arc::clone(&must_fit),
                 order_last: state.order_last,
                 fence: state.fence_epoch,
                 moves,
@@ -328,6 +332,7 @@ impl Placing {
         let place = |id: &u32| place(state, state.groups.get(id)?, &twins);
         let places: BTreeMap<u32, GroupMaster> =
             groups.iter().filter_map(|id| Some((*id, place(id)?))).collect();
+        let must_fit = Arc::new(BTreeSet::from_iter(next.must_fit.iter().copied()));
         let source = |source: &GroupMaster| Plan {
             source: source.clone(),
             targets: places
@@ -344,6 +349,7 @@ impl Placing {
             placement: Arc::clone(&change.before),
             past: None,
             awaits_rules: false,
+            must_fit: Arc::clone(&must_fit),
             order_last: state.order_last,
             fence: state.fence_epoch,
         };

@@ -9,7 +9,9 @@ use codis_replication::{Command, Writes};
 pub(super) enum Touched<'a> {
     /// A key in a database.
     Key(u32, &'a [u8]),
-    /// More keys than can be named: a whole database, or two that were swapped.
+    /// All keys of a database are gone.
+    Database(u32),
+    /// More keys than can be named: all databases, or two that were swapped.
     Everything,
     /// Function libraries.
     Functions,
@@ -31,6 +33,7 @@ pub(super) fn touched<'a>(
     }
     let writes = Writes::of(command.name());
     match writes {
+        Writes::Databases if command.is("FLUSHDB") => tell(Touched::Database(*database)),
         Writes::Databases | Writes::Anything => tell(Touched::Everything),
         Writes::Functions => tell(Touched::Functions),
         _ => {}
@@ -69,6 +72,7 @@ mod tests {
         touched(&command, database, |what| {
             said.push(match what {
                 Touched::Key(of, key) => format!("{of}:{}", String::from_utf8_lossy(key)),
+                Touched::Database(of) => format!("{of}:*"),
                 Touched::Everything => "everything".to_owned(),
                 Touched::Functions => "functions".to_owned(),
             });
@@ -96,7 +100,8 @@ mod tests {
             ("EVAL script 2 a b argument", "3:a 3:b 3:argument"),
             ("BITOP AND to x y", "3:to"),
             ("XGROUP CREATE s g 0", "3:s"),
-            ("FLUSHDB", "everything"),
+            ("FLUSHDB", "3:*"),
+            ("FLUSHALL", "everything"),
             ("FUNCTION LOAD code", "functions"),
             ("SWAPDB 0 1", "everything"),
             ("NEW.COMMAND a 1 b", "3:a 3:1 3:b"),

@@ -37,6 +37,20 @@ impl Walk {
         Ok(Walk { databases, cursor: b"0".to_vec(), total, told: 0 })
     }
 
+    /// Starts a scan over one database.
+    pub(super) fn of_database(database: u32) -> Walk {
+        Walk { databases: vec![(database, 0)], cursor: b"0".to_vec(), total: 0, told: 0 }
+    }
+
+    /// Scans a database from its beginning, after the others.
+    pub(super) fn repeat(&mut self, database: u32) {
+        if self.database().is_some_and(|(current, _)| current == database) {
+            self.skip();
+        }
+        self.databases.retain(|(other, _)| *other != database);
+        self.databases.insert(0, (database, 0));
+    }
+
     /// The number of keys at the start.
     pub(super) fn total(&self) -> u64 {
         self.total

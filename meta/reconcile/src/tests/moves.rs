@@ -605,7 +605,7 @@ async fn new_rules_remove_no_live_key_of_a_server_in_two_groups() {
         whole: false,
     };
     let add = vec![rule.clone()];
-    meta.ok(Change::PlacementEdit(pb::PlacementEdit { add, remove: Vec::new() })).await;
+    meta.ok(Change::PlacementEdit(pb::PlacementEdit { add, ..Default::default() })).await;
     // As if keys had been copied from one to the other.
     let copy = pb::PlacementAdvance {
         step: pb::PlacementStep::Copy.into(),

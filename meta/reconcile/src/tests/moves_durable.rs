@@ -231,7 +231,7 @@ async fn old_copies_of_placement_rules_stay_if_their_owner_has_restarted_without
         tag: "tag".into(),
         whole: false,
     }];
-    meta.ok(Change::PlacementEdit(pb::PlacementEdit { add, remove: Vec::new() })).await;
+    meta.ok(Change::PlacementEdit(pb::PlacementEdit { add, ..Default::default() })).await;
     // The snapshot after the handover takes a second.
     run_all(&to, &["CONFIG SET rdb-key-save-delay 500"]);
     let drive = meta.drive("");

@@ -25,14 +25,25 @@ pub fn running(data: &pb::State) -> Vec<Operation> {
     let ordered = data.backups.as_ref().and_then(|backups| backups.ordered.as_ref());
     // A standby makes no backups.
     if let Some(order) = ordered.filter(|_| !pairing::is_standby(data)) {
-        all.push(Operation { subject: order.url.clone(), ..whole(Kind::Backup, Phase::Running) });
+        // No restore begins beside it, so those that are listed were there first.
+        let has_to_wait = data.imports.iter().any(|import| import.is_restore);
+        let phase = if has_to_wait { Phase::Queued } else { Phase::Running };
+        all.push(Operation { subject: order.url.clone(), ..whole(Kind::Backup, phase) });
     }
+    all.extend(data.imports.iter().map(of_import));
     all.sort_by_key(|operation| operation.kind);
     all
 }
 
 fn operation(kind: Kind, phase: Phase, scope: Scope) -> Operation {
     Operation { kind, phase, scope, subject: String::new() }
+}
+
+fn of_import(import: &pb::Import) -> Operation {
+    let kind = if import.is_restore { Kind::Restore } else { Kind::Import };
+    let phase = if import.is_interrupted { Phase::Interrupted } else { Phase::Running };
+    let scope = Scope { import: Some(import.clone()), ..Scope::default() };
+    Operation { kind, phase, scope, subject: import.source.clone() }
 }
 
 fn of_group(group: &pb::Group) -> impl Iterator<Item = Operation> {

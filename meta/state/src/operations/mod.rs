@@ -12,7 +12,7 @@ use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 
 use crate::refusal::Refusal;
-use crate::text;
+use crate::{imports, text};
 pub use list::running;
 pub use table::Wanted;
 use table::{Overlap, Verdict};
@@ -42,6 +42,10 @@ pub enum Kind {
     Switchover,
     /// A single backup of the data.
     Backup,
+    /// `import` writes keys.
+    Import,
+    /// `backup restore` writes keys.
+    Restore,
 }
 
 /// How far an operation has come.
@@ -55,12 +59,14 @@ pub enum Phase {
     AtBarrier,
     /// It has taken effect for clients.
     Finishing,
+    /// Its command has failed, or is silent.
+    Interrupted,
 }
 
 impl Kind {
     /// Every kind with its name for programs, and the phases that it can have.
     pub const ALL: &[(Self, &str, &[Phase])] = {
-        use Phase::{AtBarrier, Finishing, Queued, Running};
+        use Phase::{AtBarrier, Finishing, Interrupted, Queued, Running};
         &[
             (Self::Promotion, "promotion", &[AtBarrier, Finishing]),
             (Self::Failover, "failover", &[AtBarrier, Finishing]),
@@ -73,6 +79,8 @@ impl Kind {
             (Self::Recovery, "recovery", &[Running]),
             (Self::Switchover, "switchover", &[AtBarrier]),
             (Self::Backup, "backup", &[Queued, Running]),
+            (Self::Import, "import", &[Running, Interrupted]),
+            (Self::Restore, "restore", &[Running, Interrupted]),
         ]
     };
 
@@ -92,6 +100,7 @@ impl Phase {
             Self::Running => "running",
             Self::AtBarrier => "at-barrier",
             Self::Finishing => "finishing",
+            Self::Interrupted => "interrupted",
         }
     }
 }
@@ -103,6 +112,8 @@ pub struct Scope {
     pub groups: Vec<u32>,
     /// In ascending order.
     pub slots: Vec<u32>,
+    /// The record of an import or a restore, which says what keys it writes.
+    pub import: Option<pb::Import>,
 }
 
 impl Scope {
@@ -122,6 +133,10 @@ impl Scope {
             Overlap::Product => true,
             Overlap::Group => self.groups.iter().any(|group| other.groups.contains(group)),
             Overlap::Slot => self.slots.iter().any(|slot| other.slots.binary_search(slot).is_ok()),
+            Overlap::Key => {
+                let both = self.import.as_ref().zip(other.import.as_ref());
+                both.is_some_and(|(one, other)| imports::may_share_keys(one, other))
+            }
         }
     }
 }
@@ -135,7 +150,7 @@ pub struct Operation {
     pub phase: Phase,
     /// What it concerns.
     pub scope: Scope,
-    /// The server of a promotion or a sync, or the store of a backup. Empty for the others.
+    /// The server of a promotion or a sync, the store of a backup, or the source of an import.
     pub subject: String,
 }
 
@@ -158,11 +173,48 @@ impl Operation {
             Kind::Recovery => phrase!(OperationRecovery { count: slots.len() }),
             Kind::Switchover => phrase!(OperationSwitchover {}),
             Kind::Backup => phrase!(OperationBackup { url: subject }),
+            Kind::Import => phrase!(OperationImport { source: subject }),
+            Kind::Restore => phrase!(OperationRestore { source: subject }),
         }
     }
 
+    /// The id of an import or a restore; 0 for the others.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.scope.import.as_ref().map_or(0, |import| import.id)
+    }
+
+    /// The operations that hold it up. Once it has begun, only a change of master does.
+    pub fn awaited<'a>(
+        &'a self,
+        (data, running): (&pb::State, &'a [Self]),
+    ) -> impl Iterator<Item = &'a Self> + use<'a> {
+        let wanted = match self.kind {
+            Kind::Sync => Some(Wanted::Sync),
+            Kind::Move => Some(Wanted::Move),
+            Kind::Rules => Some(Wanted::Rules),
+            Kind::Backup => Some(Wanted::Backup),
+            _ => None,
+        };
+        let version = data.version;
+        running.iter().filter(move |other| {
+            let has = |verdict| {
+                wanted.is_some_and(|wanted| other.decides(version, (wanted, &self.scope), verdict))
+            };
+            // What it has waited for may have been interrupted since.
+            (has(Verdict::Waits) || other.phase == Phase::Interrupted && has(Verdict::Refused))
+                && (self.phase == Phase::Queued
+                    || matches!(other.kind, Kind::Promotion | Kind::Failover))
+        })
+    }
+
     /// Whether the table has this verdict for a change beside it.
-    fn decides(&self, version: u32, (wanted, scope): (Wanted, &Scope), verdict: Verdict) -> bool {
+    pub(crate) fn decides(
+        &self,
+        version: u32,
+        (wanted, scope): (Wanted, &Scope),
+        verdict: Verdict,
+    ) -> bool {
         let rule = table::rule(wanted, self.kind, self.phase);
         rule.verdict == verdict
             && version >= rule.since
@@ -188,12 +240,24 @@ impl Operation {
                 "wait for it to finish. If a group is lost for good, take its slots offline and \
                  remove its servers",
             ),
-            Kind::Plan => (Code::SlotBusy, "wait for the end, or run `codis-admin scale --cancel`"),
+            Kind::Plan => {
+                (Code::PlanUnderWay, "wait for the end, or run `codis-admin scale --cancel`")
+            }
             Kind::Recovery => (Code::SlotBusy, "see `codis-admin status`"),
             Kind::Switchover => (Code::Standby, "try again when it is over"),
-            Kind::Backup => (Code::LimitReached, "wait until it has ended"),
+            Kind::Backup if wanted == Wanted::Backup => (Code::LimitReached, "wait for its end"),
+            Kind::Backup => (Code::BackupUnderWay, "wait for its end"),
+            Kind::Import | Kind::Restore => (Code::ImportUnderWay, "wait for its end, or stop it"),
         };
-        let message = format!("{} is under way: {advice}", english(&self.name()));
+        let name = english(&self.name());
+        let message = match self.phase {
+            Phase::Interrupted => format!(
+                "{name} was interrupted: repeat it, or run `codis-admin operation acknowledge --id \
+                 {}`",
+                self.id()
+            ),
+            _ => format!("{name} is under way: {advice}"),
+        };
         match wanted {
             Wanted::Switchover => Refusal::new(
                 Code::StandbyPhase,
@@ -225,6 +289,14 @@ pub fn admit(data: &pb::State, wanted: Wanted, scope: &Scope) -> Result<(), Refu
 /// The same beside one kind of operation, for a rule that asks before it knows the scope.
 pub(crate) fn admit_beside(data: &pb::State, wanted: Wanted, kind: Kind) -> Result<(), Refusal> {
     refuse(data, (wanted, &Scope::default()), Verdict::Refused, |it| it.kind == kind)
+}
+
+/// Why a change cannot begin now beside one kind of operation, whether it waits or is refused.
+#[must_use]
+pub fn obstacle(data: &pb::State, wanted: Wanted, kind: Kind) -> Option<Refusal> {
+    let refused =
+        |verdict| refuse(data, (wanted, &Scope::default()), verdict, |it| it.kind == kind);
+    refused(Verdict::Refused).and_then(|()| refused(Verdict::Waits)).err()
 }
 
 /// Refuses a step of an accepted change while an operation that it waits for is at work. The order

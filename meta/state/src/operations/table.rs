@@ -8,6 +8,7 @@
 use codis_proto::meta::v1::command::Change;
 
 use super::{Kind, Phase};
+use crate::version::V6;
 
 /// A kind of change that operations can conflict with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +27,8 @@ pub enum Wanted {
     Offline,
     /// Moves slots.
     Move,
+    /// Moves all slots of a group away.
+    Drain,
     /// Removes leftovers that were not known.
     Sweep,
     /// Changes the placement rules.
@@ -40,6 +43,10 @@ pub enum Wanted {
     Switchover,
     /// Makes a backup of the data.
     Backup,
+    /// Writes the keys of other servers, or of a file.
+    Import,
+    /// Writes the keys of a backup.
+    Restore,
 }
 
 impl Wanted {
@@ -52,13 +59,16 @@ impl Wanted {
         (Self::Assign, "`slots assign`"),
         (Self::Offline, "`slots offline`"),
         (Self::Move, "`slots migrate` or `rebalance`"),
+        (Self::Drain, "`group drain`"),
         (Self::Sweep, "the removal of old copies that the leader has found"),
         (Self::Rules, "`placement add`, `remove` or `cancel`"),
         (Self::Settings, "`config set`"),
-        (Self::Access, "`user set` or `del`, or `sentinel add`"),
+        (Self::Access, "`user set` or `remove`, or `sentinel add`"),
         (Self::Plan, "`create`, `scale` or `apply`"),
         (Self::Switchover, "`standby switchover` or `follow`"),
         (Self::Backup, "`backup create`, or the base of a schedule"),
+        (Self::Import, "`import`"),
+        (Self::Restore, "`backup restore`"),
     ];
 
     /// What a change asks for. `None` for the steps of operations, and for facts.
@@ -75,8 +85,9 @@ impl Wanted {
             Change::GroupSyncBegin(_) => Self::Sync,
             Change::SlotsAssign(_) => Self::Assign,
             Change::SlotsOffline(_) => Self::Offline,
+            Change::SlotActionCreate(create) if create.drained != 0 => Self::Drain,
             Change::SlotActionCreate(_) => Self::Move,
-            Change::SweepsUndone(_) => Self::Sweep,
+            Change::SweepsUndone(_) | Change::CopiesFound(_) => Self::Sweep,
             Change::PlacementEdit(_) => Self::Rules,
             Change::SettingsSet(_) | Change::ServerSettingsSet(_) => Self::Settings,
             Change::UsersChange(_) | Change::SentinelAdd(_) => Self::Access,
@@ -109,6 +120,8 @@ pub enum Overlap {
     Group,
     /// A slot.
     Slot,
+    /// A key, as far as their databases and filters show.
+    Key,
 }
 
 /// A cell of the table.
@@ -132,6 +145,10 @@ impl Rule {
         Self { overlap, ..self }
     }
 
+    const fn since(self, since: u32) -> Self {
+        Self { since, ..self }
+    }
+
     const fn only_if(self, applies: bool) -> Self {
         if applies { self } else { RUNS }
     }
@@ -142,22 +159,24 @@ impl Rule {
 #[rustfmt::skip]
 pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
     use Kind::*;
-    use Overlap::{Group, Slot};
+    use Overlap::{Group, Key, Slot};
     let has_begun = !matches!(phase, Phase::Queued);
     let is_at_barrier = matches!(phase, Phase::AtBarrier);
+    let is_interrupted = matches!(phase, Phase::Interrupted);
     match wanted {
         Wanted::Servers => match running {
             Promotion | Failover => REFUSED.per(Group),
-            Plan => RUNS,
-            Sync | Move | Sweep | Rules | RulesSweep | Recovery | Switchover | Backup => RUNS,
+            Plan => AMENDS.since(V6),
+            Sync | Move | Sweep | Rules | RulesSweep | Recovery | Switchover => RUNS,
+            Backup | Import | Restore => RUNS,
         },
         Wanted::Promotion => match running {
             Promotion | Failover => REFUSED.per(Group),
             Sync => REFUSED.per(Group).only_if(has_begun),
             Move => REFUSED.per(Group).only_if(is_at_barrier),
             Rules => REFUSED.only_if(is_at_barrier),
-            Plan => RUNS,
-            Sweep | RulesSweep | Recovery | Switchover | Backup => RUNS,
+            Plan => AMENDS.since(V6),
+            Sweep | RulesSweep | Recovery | Switchover | Backup | Import | Restore => RUNS,
         },
         // It never waits. What needs the former master goes back a phase.
         Wanted::Failover => match running {
@@ -165,14 +184,15 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Sync => AMENDS.per(Group).only_if(has_begun),
             Move => AMENDS.per(Group).only_if(is_at_barrier),
             Rules => AMENDS.only_if(is_at_barrier),
-            Plan => RUNS,
-            Sweep | RulesSweep | Recovery | Switchover | Backup => RUNS,
+            Plan => AMENDS.since(V6),
+            Sweep | RulesSweep | Recovery | Switchover | Backup | Import | Restore => RUNS,
         },
         // Each sync costs the master a full copy.
         Wanted::Sync => match running {
             Promotion | Failover => REFUSED.per(Group),
             Sync => WAITS.per(Group).only_if(has_begun),
-            Move | Sweep | Rules | RulesSweep | Plan | Recovery | Switchover | Backup => RUNS,
+            Move | Sweep | Rules | RulesSweep | Plan | Recovery | Switchover => RUNS,
+            Backup | Import | Restore => RUNS,
         },
         // Keys that were placed by other rules would be mistaken for keys of these slots.
         Wanted::Assign => match running {
@@ -181,8 +201,8 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Rules => REFUSED.only_if(has_begun),
             RulesSweep | Switchover => REFUSED,
             Recovery => AMENDS.per(Slot),
-            Plan => RUNS,
-            Sync | Sweep | Backup => RUNS,
+            Plan => AMENDS.since(V6),
+            Sync | Sweep | Backup | Import | Restore => RUNS,
         },
         // Leftovers do not matter, or a group that is lost could never be removed.
         Wanted::Offline => match running {
@@ -190,8 +210,8 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Rules => REFUSED.only_if(has_begun),
             Switchover => REFUSED,
             Recovery => AMENDS.per(Slot),
-            Plan => RUNS,
-            Promotion | Failover | Sync | Sweep | RulesSweep | Backup => RUNS,
+            Plan => AMENDS.since(V6),
+            Promotion | Failover | Sync | Sweep | RulesSweep | Backup | Import | Restore => RUNS,
         },
         // Slots and rules both determine where a key is, so each waits for the other.
         Wanted::Move => match running {
@@ -199,13 +219,23 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Move => REFUSED.per(Slot),
             Rules | RulesSweep => WAITS,
             Recovery | Switchover => REFUSED,
-            Plan => RUNS,
-            Sync | Sweep | Backup => RUNS,
+            Plan => AMENDS.since(V6),
+            Sync | Sweep | Backup | Import | Restore => RUNS,
+        },
+        // Slots that were moving to the group go elsewhere.
+        Wanted::Drain => match running {
+            Promotion | Failover => WAITS.per(Group),
+            Move => AMENDS.per(Group).since(V6),
+            Rules | RulesSweep => WAITS,
+            Recovery | Switchover => REFUSED,
+            Plan => AMENDS.since(V6),
+            Sync | Sweep | Backup | Import | Restore => RUNS,
         },
         Wanted::Sweep => match running {
             Rules => REFUSED.only_if(has_begun),
             RulesSweep => REFUSED,
-            Promotion | Failover | Sync | Move | Sweep | Plan | Recovery | Switchover | Backup => RUNS,
+            Promotion | Failover | Sync | Move | Sweep | Plan | Recovery | Switchover => RUNS,
+            Backup | Import | Restore => RUNS,
         },
         Wanted::Rules => match running {
             Promotion | Failover => WAITS.per(Group),
@@ -213,18 +243,18 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Sweep | RulesSweep => WAITS,
             Rules => if has_begun { REFUSED } else { AMENDS },
             Recovery | Switchover => REFUSED,
-            Plan => RUNS,
-            Sync | Backup => RUNS,
+            Plan => AMENDS.since(V6),
+            Sync | Backup | Import | Restore => RUNS,
         },
         Wanted::Settings => match running {
-            Plan => RUNS,
-            Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Recovery | Switchover
-            | Backup => RUNS,
+            Plan => AMENDS.since(V6),
+            Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Recovery => RUNS,
+            Switchover | Backup | Import | Restore => RUNS,
         },
         Wanted::Access => match running {
             Switchover => REFUSED,
-            Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Plan | Recovery
-            | Backup => RUNS,
+            Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Plan => RUNS,
+            Recovery | Backup | Import | Restore => RUNS,
         },
         // It replaces the running plan, and cancels the moves that work against it.
         Wanted::Plan => match running {
@@ -232,18 +262,38 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Move => AMENDS.only_if(!is_at_barrier),
             Rules | RulesSweep => WAITS,
             Recovery | Switchover => REFUSED,
-            Promotion | Failover | Sync | Sweep | Backup => RUNS,
+            Promotion | Failover | Sync | Sweep | Backup | Import | Restore => RUNS,
         },
         // A standby has no masters.
         Wanted::Switchover => match running {
-            Promotion | Failover | Sync | Move | Rules | Plan | Recovery => REFUSED,
-            Backup => RUNS,
+            Promotion | Failover | Sync | Move | Rules | Plan | Recovery | Restore => REFUSED,
+            Backup => REFUSED.since(V6),
+            Import => REFUSED.only_if(!is_interrupted),
             Sweep | RulesSweep | Switchover => RUNS,
         },
+        // Half a restore must not become the newest backup. A live import may last for days.
         Wanted::Backup => match running {
             Backup => REFUSED,
-            Switchover => RUNS,
-            Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Plan | Recovery => RUNS,
+            Switchover => REFUSED.since(V6),
+            Restore => if is_interrupted { REFUSED } else { WAITS },
+            Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Plan => RUNS,
+            Recovery | Import => RUNS,
+        },
+        // Imports notice each other's keys, and have `--on-conflict` for them.
+        Wanted::Import => match running {
+            Import => AMENDS.per(Key).only_if(is_interrupted),
+            Restore => REFUSED.per(Key),
+            Switchover => REFUSED,
+            Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Plan => RUNS,
+            Recovery | Backup => RUNS,
+        },
+        // A backup that was ordered first is meant to have the data from before it.
+        Wanted::Restore => match running {
+            Import | Restore => if is_interrupted { AMENDS } else { REFUSED }.per(Key),
+            Backup => WAITS.only_if(has_begun),
+            Switchover => REFUSED,
+            Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Plan => RUNS,
+            Recovery => RUNS,
         },
     }
 }

@@ -234,3 +234,34 @@ pub(crate) fn set(values: &[(&str, &str)]) -> Change {
     let owned = |(name, value): &(&str, &str)| ((*name).into(), (*value).into());
     Change::SettingsSet(pb::SettingsSet { values: values.iter().map(owned).collect() })
 }
+
+/// Planned moves that leave a group without slots.
+pub(crate) fn drain(drained: u32, moves: &[(u32, u32, u32)]) -> Change {
+    let Change::SlotActionCreate(create) = planned(moves) else { unreachable!() };
+    Change::SlotActionCreate(pb::SlotActionCreate { drained, ..create })
+}
+
+pub(crate) fn goal(goal: pb::Goal) -> Change {
+    Change::GoalSet(pb::GoalSet { goal: Some(goal), ..Default::default() })
+}
+
+pub(crate) fn rule(keys: &str) -> pb::PlacementRule {
+    pb::PlacementRule { keys: keys.into(), tag: "tag".into(), ..Default::default() }
+}
+
+pub(crate) fn add_rule(keys: &str) -> Change {
+    Change::PlacementEdit(pb::PlacementEdit { add: vec![rule(keys)], ..Default::default() })
+}
+
+pub(crate) fn backup(id: u64) -> Change {
+    Change::BackupOrder(pb::BackupOrder { id, url: "file:///backups".into() })
+}
+
+/// A step of an import with this token. Those with even tokens are restores.
+pub(crate) fn import(step: pb::import_change::Step, token: u64, patterns: &[&str]) -> Change {
+    let patterns = patterns.iter().map(|it| (*it).to_owned()).collect();
+    let (is_restore, source) = (token.is_multiple_of(2), "there".to_owned());
+    let import =
+        pb::Import { id: token, token, is_restore, source, patterns, ..Default::default() };
+    Change::ImportChange(pb::ImportChange { step: step.into(), import: Some(import) })
+}

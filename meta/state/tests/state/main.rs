@@ -3,13 +3,16 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod amendments;
 mod bounds;
 mod changes;
 mod cluster;
 mod groups;
+mod imports;
 mod leftovers;
 mod losses;
 mod members;
+mod operations;
 mod pairing;
 mod promotion;
 mod proxies;

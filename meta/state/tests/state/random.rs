@@ -84,7 +84,8 @@ impl Draw<'_> {
     }
 
     fn change(&mut self) -> Change {
-        match self.rng.u8(0..106) {
+        match self.rng.u8(0..109) {
+            106..109 => self.import(),
             0..3 => group(self.group()),
             3..5 => group_remove(self.group()),
             5..13 => server(self.group(), &self.address()),
@@ -161,7 +162,8 @@ impl Draw<'_> {
             }),
             10 => {
                 let joins = vec![pb::goal::Join { address: other, group }];
-                let goal = Some(pb::Goal { joins, ..Default::default() });
+                let drained = Vec::from_iter(yes.then(|| self.group()));
+                let goal = Some(pb::Goal { joins, drained, ..Default::default() });
                 Change::GoalSet(pb::GoalSet { goal, added: vec![added], ..Default::default() })
             }
             _ if yes => Change::GoalCancel(pb::GoalCancel {}),
@@ -169,8 +171,22 @@ impl Draw<'_> {
         }
     }
 
+    /// A step of an import or a restore, or of the backup that they wait for.
+    fn import(&mut self) -> Change {
+        let (token, patterns) = (self.rng.u64(1..5), [&[][..], &["a*"], &["b*"]]);
+        match pb::import_change::Step::try_from(self.rng.i32(1..9)) {
+            Ok(step) => import(step, token, patterns[self.rng.usize(..3)]),
+            Err(_) if self.rng.bool() => backup(1),
+            Err(_) => {
+                let (id, url) = (1, "file:///backups".into());
+                Change::BackupResult(pb::BackupResult { id, url, ..Default::default() })
+            }
+        }
+    }
+
     fn action(&mut self) -> Change {
         match self.rng.u8(0..4) {
+            1 if self.rng.u8(..4) == 0 => drain(self.group(), &[self.planned_move()]),
             0 => action_from(self.group(), self.group(), self.rng.u32(0..3)),
             1 => {
                 let moves: Vec<_> = (0..self.rng.u8(1..4)).map(|_| self.planned_move()).collect();
@@ -289,7 +305,7 @@ impl Draw<'_> {
             let of = |wanted: bool, number| if wanted { vec![rule(number)] } else { Vec::new() };
             let remove = of(self.rng.u8(..4) == 0, self.rng.u8(..4));
             let add = of(self.rng.u8(..8) != 0, self.rng.u8(..4));
-            return Change::PlacementEdit(pb::PlacementEdit { remove, add });
+            return Change::PlacementEdit(pb::PlacementEdit { remove, add, must_fit: Vec::new() });
         };
         let (forward, phase_epoch) = match &change.phase {
             Some(pb::placement_change::Phase::Preparing(barrier)) => {

@@ -82,6 +82,25 @@ fn only_a_topology_that_no_fence_exceeds_ends_the_doubt() {
 }
 
 #[test]
+fn a_rule_that_was_added_while_slots_were_in_doubt_outlasts_a_newer_topology() {
+    let (backup, mut later) = backup_and_later();
+    let [own, lost] = ["own", "lost"].map(|name| pb::PlacementRule {
+        keys: format!("{name}:*"),
+        tag: name.into(),
+        ..Default::default()
+    });
+    let mut cluster = restored(&backup, fenced(&[1, 2], later.epoch));
+    let edit = pb::PlacementEdit { add: vec![own.clone()], ..Default::default() };
+    cluster.ok(Change::PlacementEdit(edit));
+    later.placement.push(lost.clone());
+    cluster.ok(offered(&later, later.epoch));
+    let placement = cluster.state.data().placement.clone().unwrap_or_default();
+    assert_eq!(placement.rules, std::slice::from_ref(&lost), "that is where the keys are");
+    let change = placement.change.expect("keys move for the operator's rule");
+    assert_eq!((change.rules, change.must_fit), (vec![lost, own], vec![1, 2, 3]));
+}
+
+#[test]
 fn a_barrier_that_servers_have_seen_may_have_been_passed() {
     let mut lost = product();
     lost.ok(action(0, 0, 2));
@@ -164,4 +183,16 @@ fn only_a_proxy_confirms_a_master_that_has_restarted() {
     assert_eq!((outcome(&cluster), unconfirmed(&cluster)), ((0, [1, 1, 2]), [false, true]));
     cluster.ok(offered(lost.state.topology(), 0));
     assert_eq!(unconfirmed(&cluster), [false; 2]);
+}
+
+#[test]
+fn marked_keys_are_copies_only_if_their_source_certainly_has_the_slot() {
+    let backup = product().state.data().clone();
+    let mut cluster = restored(&backup, fenced(&[1, 2], 0));
+    cluster.ok(assign(1, 1, 1));
+    let slots = [(0, 1), (1, 1), (2, 3), (600, 1)].into();
+    let order_last = cluster.state.data().order_last;
+    cluster.ok(Change::CopiesFound(pb::CopiesFound { group: 2, slots, order_last }));
+    let found = [0, 1, 2, 600].map(|slot| cluster.slot(slot).leftovers_at.clone());
+    assert_eq!(found, [vec![2], vec![], vec![], vec![]]);
 }

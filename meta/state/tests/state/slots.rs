@@ -73,7 +73,7 @@ fn only_the_slots_of_a_range_that_are_elsewhere_move() {
     let sentence = cluster.refused(Code::ActionTarget, action(0, 9, 2));
     assert!(sentence.contains("nothing to move"), "{sentence}");
     let sentence = cluster.refused(Code::SlotBusy, action(0, 9, 3));
-    assert!(sentence.contains("0, 1, 2, 3:"), "{sentence}");
+    assert!(sentence.contains("slots 0-3 "), "{sentence}");
 }
 
 #[test]
@@ -297,7 +297,7 @@ fn rules() -> Vec<pb::PlacementRule> {
 
 /// Adds rules, or cancels a change if there are none to add.
 fn place(add: Vec<pb::PlacementRule>) -> Change {
-    Change::PlacementEdit(pb::PlacementEdit { add, remove: Vec::new() })
+    Change::PlacementEdit(pb::PlacementEdit { add, ..Default::default() })
 }
 
 /// Two groups with slots, between which keys are copied for a change of rules.
@@ -354,7 +354,7 @@ fn a_group_that_is_lost_is_removed_though_a_change_of_rules_has_left_keys_there(
     cluster.refused(Code::PlacementBusy, offline(512, 1023));
     cluster.ok(place(Vec::new()));
     let sentence = cluster.refused(Code::PlacementBusy, assign(0, 0, 1));
-    assert!(sentence.contains("groups: 1, 2:"), "{sentence}");
+    assert!(sentence.contains("group 1-2 "), "{sentence}");
     cluster.ok(offline(512, 1023));
     for server in [2, 3, 1] {
         cluster.ok(server_remove(2, &crate::cluster::address(2, server)));

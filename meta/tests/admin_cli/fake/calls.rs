@@ -60,6 +60,20 @@ impl Admin for Fake {
         self.read("get_history", &request, |_| pb::History::default())
     }
 
+    async fn list_operations(
+        &self,
+        request: Request<pb::ListOperationsRequest>,
+    ) -> Result<Response<pb::Operations>, Status> {
+        self.read("list_operations", &request, |_| pb::Operations::default())
+    }
+
+    async fn change_import(
+        &self,
+        _: Request<pb::ChangeImportRequest>,
+    ) -> Result<Response<pb::Changed>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
     async fn change(
         &self,
         request: Request<pb::ChangeRequest>,

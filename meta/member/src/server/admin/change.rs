@@ -87,9 +87,14 @@ pub(super) async fn make(
     change: Change,
     deadline: Instant,
 ) -> Result<pb::Outcome, Status> {
-    let id = request_id(call)?;
-    let operator = operator(call);
-    Ok(serving.node.change_for(&operator, id, call.expect_epoch, change, deadline).await?)
+    Ok(serving.node.submit(request_id(call)?, command(call, change), deadline).await?)
+}
+
+/// The command for a change with these options.
+pub(in crate::server) fn command(call: &api::Call, change: Change) -> pb::Command {
+    let api::Call { expect_epoch, goal_step, .. } = *call;
+    let (operator, change) = (operator(call), Some(change));
+    pb::Command { operator, expect_epoch, goal_step, change, ..pb::Command::default() }
 }
 
 /// The name for the history: as given by the caller, without control characters.

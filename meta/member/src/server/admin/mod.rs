@@ -12,7 +12,7 @@
 mod address;
 mod backup;
 pub(super) mod backup_list;
-mod change;
+pub(super) mod change;
 mod cross_slot;
 mod data_backups;
 mod deprecated;
@@ -23,6 +23,7 @@ mod members;
 mod misplaced;
 mod moves;
 mod old_copies;
+mod operations;
 mod owners;
 mod placement;
 mod plain;
@@ -136,6 +137,8 @@ calls! {
     get_status(api::GetStatusRequest) -> api::Status = on_leader(status::get);
     watch(api::WatchRequest) -> BoxStream<api::WatchEvent> = here(watch::watch);
     get_history(api::GetHistoryRequest) -> api::History = here(history::list);
+    list_operations(api::ListOperationsRequest) -> api::Operations = on_leader(operations::list);
+    change_import(api::ChangeImportRequest) -> api::Changed = on_leader(operations::change_import);
     change(api::ChangeRequest) -> api::Changed = here(change::requested);
     get_shape(api::GetShapeRequest) -> api::Shape = on_leader(shape::get);
     plan_shape(api::PlanShapeRequest) -> api::ShapePlan = on_leader(shape::plan);

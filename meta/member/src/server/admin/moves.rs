@@ -5,6 +5,7 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::State;
 use codis_state::settings::{self, Setting};
+use codis_state::version::V6;
 use pb::command::Change;
 use pb::slot_action::Phase;
 use tonic::{Request, Status};
@@ -19,24 +20,45 @@ pub(super) async fn migrate(
     serving: &Serving,
     request: Request<api::MigrateSlotsRequest>,
 ) -> Result<api::Changed, Status> {
-    let (_, change) = request.get_ref().clone().take_apart();
-    refuse_impossible(serving, change).await?;
-    let changed = change::one(serving, request).await?;
+    let (metadata, _, mut request) = request.into_parts();
+    if serving.node.standing().borrow().version < V6 {
+        // Older members would remember another checksum of the change.
+        request.drain_gid = 0;
+    }
+    let (call, change) = request.take_apart();
+    let change = checked(serving, call.as_ref(), change).await?;
+    let changed = change::with(serving, &metadata, call, change).await?;
     Ok(changed.with_notes(serving.node.read_stale(|state| notes(state.data())).await?))
 }
 
-/// Refuses a change whose keys cannot fit into their targets, or would leave an index behind.
-pub(super) async fn refuse_impossible(serving: &Serving, change: Change) -> Result<(), Status> {
+/// Refuses a change whose keys cannot fit into their targets, cannot be read there, or would leave
+/// an index behind. Adds the targets that have no consent to evict keys.
+pub(super) async fn checked(
+    serving: &Serving,
+    call: Option<&api::Call>,
+    mut change: Change,
+) -> Result<Change, Status> {
+    let (tried, is_step) = (change.clone(), call.is_some_and(|call| call.goal_step.is_some()));
     // If the state refuses the change, this may be the retry of a call that has already run.
-    let moves = move |state: &State| {
-        let (before, after) = (state.data(), state.after(&change).ok()?);
-        Some((Moves::of_change(before, &after), indexes::moved(before, &after)))
+    let read = move |state: &State| {
+        let (before, after) = (state.data(), state.after(&tried).ok()?);
+        let planned = before.goal.as_ref().filter(|_| is_step).map(|goal| goal.must_fit.clone());
+        Some((Moves::of_change(before, &after), indexes::moved(before, &after), planned))
     };
-    let Some((moves, databases)) = serving.node.read_stale(moves).await? else { return Ok(()) };
+    let Some((moves, databases, planned)) = serving.node.read_stale(read).await? else {
+        return Ok(change);
+    };
     if let Some((_, why)) = indexes::obstacles(serving, &databases).await.pop() {
         return Err(groups::not_fit(serving, why));
     }
-    moves.refusal(serving).await.map_or(Ok(()), |why| Err(groups::not_fit(serving, why)))
+    let found = moves.check(serving).await.map_err(|why| groups::not_fit(serving, why.text))?;
+    if let Change::SlotActionCreate(pb::SlotActionCreate { must_fit, .. })
+    | Change::PlacementEdit(pb::PlacementEdit { must_fit, .. }) = &mut change
+    {
+        // An operator has seen only what was foreseen when the plan was made.
+        *must_fit = planned.unwrap_or(found);
+    }
+    Ok(change)
 }
 
 /// The queue of moves, with the leader's progress figures.

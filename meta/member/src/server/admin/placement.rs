@@ -28,8 +28,10 @@ pub(super) async fn edit(
     mut request: Request<api::EditPlacementRequest>,
 ) -> Result<api::Changed, Status> {
     refuse_older_proxies(serving, &request.get_ref().add).await?;
-    moves::refuse_impossible(serving, in_order(serving, request.get_mut()).await?).await?;
-    change::one(serving, request).await
+    let change = in_order(serving, request.get_mut()).await?;
+    let (metadata, _, api::EditPlacementRequest { call, .. }) = request.into_parts();
+    let change = moves::checked(serving, call.as_ref(), change).await?;
+    change::with(serving, &metadata, call, change).await
 }
 
 /// Refuses a rule for a whole database while a proxy runs that would have to stop serving for it.

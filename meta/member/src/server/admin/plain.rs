@@ -58,11 +58,20 @@ impl OneChange for api::AssignSlotsRequest {
 
 impl OneChange for api::MigrateSlotsRequest {
     fn take_apart(self) -> (Option<api::Call>, Change) {
-        let Self { call, beg, end, gid: target, from_gid: from, count, moves } = self;
+        let Self { call, beg, end, gid: target, from_gid: from, count, moves, drain_gid: drained } =
+            self;
         let one = |api::PlannedMove { slot, from, to }| pb::SlotMove { slot, from, target: to };
         let moves = moves.into_iter().map(one).collect();
         let slots = Some(pb::SlotRange { first: beg, last: end });
-        let change = pb::SlotActionCreate { slots, target, moves, from, count };
+        let change = pb::SlotActionCreate {
+            slots,
+            target,
+            moves,
+            from,
+            count,
+            drained,
+            must_fit: Vec::new(),
+        };
         (call, Change::SlotActionCreate(change))
     }
 }

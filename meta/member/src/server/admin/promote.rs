@@ -5,7 +5,8 @@ use std::time::Duration;
 use codis_problems::{Notes as _, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_state::server_address;
+use codis_state::version::V6;
+use codis_state::{goal, server_address};
 use pb::command::Change;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep_until};
@@ -42,7 +43,9 @@ pub(super) async fn promote(
     let address = server_address(&addr).map_err(refused::by_rule)?;
     let (call, begin) = request.into_inner().take_apart();
     let mut events = serving.node.events();
-    let begun = change::make(serving, &call.unwrap_or_default(), begin, to_take).await?;
+    let call = call.unwrap_or_default();
+    let begun = change::make(serving, &call, begin, to_take).await?;
+    end_plan_against(serving, &call, (gid, address.clone()), to_take).await?;
     let epoch = begun.epoch;
     let over = tokio::select! {
         over = end(&serving.node, &mut events, (gid, &address), epoch) => over?,
@@ -68,6 +71,28 @@ pub(super) async fn promote(
     let changed =
         api::Changed { index: standing.applied, epoch: standing.epoch, ..Default::default() };
     Ok(changed.with_notes(not_following.into_iter().map(note)))
+}
+
+/// Ends a plan that would remove a server which is promoted by force. An emergency must not be
+/// refused for a plan, and the plan must not undo it.
+async fn end_plan_against(
+    serving: &Serving,
+    call: &api::Call,
+    (gid, address): (u32, String),
+    deadline: Instant,
+) -> Result<(), Status> {
+    let removes = move |state: &codis_state::State| {
+        let goal = goal::running(state.data()).filter(|_| state.version() >= V6);
+        goal.is_some_and(|it| {
+            !it.drained.contains(&gid) && goal::leave_of(it, gid, &address).is_some()
+        })
+    };
+    if serving.node.read_stale(removes).await? {
+        let call = api::Call { operator: call.operator.clone(), ..api::Call::default() };
+        let cancel = Change::GoalCancel(codis_proto::meta::v1::GoalCancel {});
+        change::make(serving, &call, cancel, deadline).await?;
+    }
+    Ok(())
 }
 
 /// Waits until it makes no sense to wait longer for a promotion: at the deadline, or when the

@@ -6,9 +6,11 @@ use api::rebalance_request::By;
 use codis_problems::{Code as ProblemCode, Problem, problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_state::Refusal;
 use codis_state::compatibility::Compatibility;
 use codis_state::operations::{self, Scope, Wanted};
+use codis_state::placement_rules::groups_with_slots;
+use codis_state::version::V6;
+use codis_state::{Refusal, goal};
 use futures_util::future::try_join_all;
 use pb::RefusalCode as Code;
 use tonic::{Request, Status};
@@ -29,6 +31,10 @@ struct Look {
     notes: Vec<Problem>,
     has_served: bool,
     whole_databases: Vec<indexes::Holder>,
+    /// The groups that get no slots, because other commands are emptying them.
+    leaving: BTreeSet<u32>,
+    /// The drain changes moves or a goal that run.
+    amends: bool,
 }
 
 /// The weights of the slots, by group.
@@ -52,6 +58,10 @@ pub(super) async fn plan(
         By::Load => loads(serving, &look)?,
     };
     let mut slots = weighed(&look.slots, request.by(), &weights);
+    // The drain also takes the slots that are moving to its group.
+    for (slot, stored) in slots.iter_mut().zip(&look.slots).filter(|_| look.amends) {
+        slot.moves &= stored.action.as_ref().is_some_and(|action| action.target != drained);
+    }
     if request.by() == By::Bytes {
         serving.servers.ask_all().await.map_err(|lost| Status::unavailable(lost.to_string()))?;
     }
@@ -60,7 +70,8 @@ pub(super) async fn plan(
         look.notes.extend((!capacities.is_empty()).then(|| problem!(PlanIgnoresMemory {})));
         capacities.clear();
     }
-    let groups = plan::sizes(look.masters.keys().copied(), &capacities);
+    let staying = look.masters.keys().copied().filter(|group| !look.leaving.contains(group));
+    let groups = plan::sizes(staying, &capacities);
     let before = slots.clone();
     let assigns = request.assign_offline && drained == 0;
     let offline = if assigns { plan::rehome(&groups, &mut slots) } else { Vec::new() };
@@ -74,14 +85,18 @@ pub(super) async fn plan(
         let fixed = indexes::fixed_slots(serving, &look.whole_databases).await;
         slots.iter_mut().for_each(|slot| slot.moves |= fixed.contains(&slot.number));
     }
-    let moves = match request.by() {
+    let mut moves = match request.by() {
         _ if drained != 0 => plan::drain(&groups, &slots, drained),
         By::Slots => plan::even_slots(&groups, &slots),
         By::Bytes | By::Keys | By::Load => plan::even_weights(&groups, &slots),
     };
+    let shares = shares(&groups, &before, &[&offline[..], &moves].concat());
+    moves.iter_mut().for_each(|one| one.from = look.slots[one.slot as usize].group);
+    moves.retain(|one| one.from != one.to);
     Ok(api::RebalancePlan {
         epoch: look.epoch,
-        shares: shares(&groups, &before, &[&offline[..], &moves].concat()),
+        shares,
+        amends: look.amends,
         assignments: plan::assignments(&offline),
         moves,
         notes: texts(&look.notes),
@@ -135,8 +150,32 @@ fn look(data: &pb::State, drained: u32) -> Result<Look, Refusal> {
             "no group has a server that could take slots: add a server to a group".to_owned();
         return refused(Code::GroupEmpty, message);
     }
-    let notes = notes(data, drained).chain(moves::promotions(data)).collect();
+    let goal = goal::running(data).filter(|_| data.version >= V6);
+    let is_coming = |slot: &pb::Slot| slot.action.iter().any(|action| action.target == drained);
+    let amends =
+        drained != 0 && data.version >= V6 && (goal.is_some() || data.slots.iter().any(is_coming));
+    let mut leaving = BTreeSet::from_iter(goal.into_iter().flat_map(|goal| goal.drained.clone()));
+    if drained != 0 {
+        let home = |slot: &pb::Slot| slot.action.as_ref().map_or(slot.group, |it| it.target);
+        let homes = BTreeSet::from_iter(data.slots.iter().map(home));
+        let mut emptied = &groups_with_slots(data) - &homes;
+        emptied.extend(goal.iter().flat_map(|goal| &goal.emptied));
+        let takes = |id: &u32| *id != drained && !leaving.contains(id);
+        if masters.keys().any(|id| takes(id) && !emptied.contains(id)) {
+            leaving.extend(emptied);
+        }
+        leaving.remove(&drained);
+    }
+    if masters.keys().all(|id| *id == drained || leaving.contains(id)) {
+        let message = "the plan of create, scale or apply is under way, and removes all groups that \
+                       could take slots: wait for the end, or run `codis-admin scale --cancel`";
+        return refused(Code::PlanUnderWay, message.to_owned());
+    }
+    let notes =
+        notes(data, if amends { 0 } else { drained }).chain(moves::promotions(data)).collect();
     Ok(Look {
+        leaving,
+        amends,
         epoch: data.epoch,
         masters,
         slots: data.slots.clone(),

@@ -18,6 +18,7 @@ pub(crate) async fn set(
 ) -> Result<api::Changed, Status> {
     let (metadata, _, api::SetServerSettingsRequest { call, values, remove }) =
         request.into_parts();
+    let names = Vec::from_iter(values.keys().chain(&remove).cloned());
     let change = pb::ServerSettingsSet { values: values.clone(), remove };
     let change = Change::ServerSettingsSet(change);
     let checked = change.clone();
@@ -25,7 +26,17 @@ pub(crate) async fn set(
     // of an older release must not get a change that they cannot read.
     let checked = serving.node.read(move |state| {
         let after = state.after(&checked);
-        after.map(|after| (after.server_settings != state.data().server_settings, state.epoch()))
+        // A running goal must hear of it even then.
+        let goal = codis_state::goal::running(state.data());
+        let amends = goal.is_some_and(|goal| {
+            names.iter().any(|name| {
+                let planned = goal.server_settings.get(name);
+                planned.is_some() && planned != state.data().server_settings.get(name)
+            })
+        });
+        after.map(|after| {
+            (amends || after.server_settings != state.data().server_settings, state.epoch())
+        })
     });
     let (is_new, epoch) = checked.await?.map_err(refused::by_rule)?;
     let mut changed = api::Changed { epoch, ..api::Changed::default() };

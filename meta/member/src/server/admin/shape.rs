@@ -242,11 +242,15 @@ async fn check_memory(
 ) {
     let by_rules = |after| Moves::by_rules((data, after), &goal.placement.as_ref()?.rules);
     let whole = by_rules(after).unwrap_or_else(|| Moves::between(data, after));
-    let Forecast { mut verdicts, memory } = whole.forecast(serving).await;
+    let Forecast { mut verdicts, memory, mut must_fit } = whole.forecast(serving).await;
     // The rules change before slots move.
     if let Some(first) = by_rules(data).filter(|_| after.slots != data.slots) {
-        let early = first.forecast(serving).await.verdicts.into_iter();
-        verdicts.extend(early.filter(|verdict| !matches!(verdict, Capacity::Fits(_))));
+        let early = first.forecast(serving).await;
+        must_fit.retain(|id| early.must_fit.contains(id) || !data.groups.contains_key(id));
+        verdicts.extend(early.verdicts.into_iter().filter(|it| !matches!(it, Capacity::Fits(_))));
+    }
+    if let Some(goal) = plan.change.as_mut().and_then(|change| change.goal.as_mut()) {
+        goal.must_fit = must_fit;
     }
     for verdict in verdicts {
         match verdict {

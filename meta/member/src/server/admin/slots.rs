@@ -112,11 +112,14 @@ pub(super) async fn assign(
         })?;
     }
     let deadline = deadline::of_change(request.metadata());
-    let (note, removed) = keep_in_place(serving, &request).await?;
+    // What it changes besides belongs to the same step of a goal.
+    let goal_step = request.get_ref().call.as_ref().and_then(|call| call.goal_step);
+    let side = api::Call { goal_step, ..api::Call::default() };
+    let (note, removed) = keep_in_place(serving, &request, &side).await?;
     match change::one(serving, request).await {
         Ok(changed) => {
             if !removed.is_empty() {
-                spare_working_programs(serving, deadline).await?;
+                spare_working_programs(serving, &side, deadline).await?;
             }
             Ok(changed.with_notes(note))
         }
@@ -124,7 +127,7 @@ pub(super) async fn assign(
             // A refused call changes nothing.
             let again = pb::PlacementEdit { add: removed, ..Default::default() };
             let again = Change::PlacementEdit(again);
-            change::make(serving, &api::Call::default(), again, deadline).await?;
+            change::make(serving, &side, again, deadline).await?;
             Err(refused)
         }
         failed => failed,
@@ -134,7 +137,11 @@ pub(super) async fn assign(
 /// Servers that come with keys belong to programs that work already. So the settings of new
 /// products return to their defaults. But `script_keys` stays if one group has all slots: it
 /// refuses nothing before a plan has named the scripts.
-async fn spare_working_programs(serving: &Serving, deadline: Instant) -> Result<(), Status> {
+async fn spare_working_programs(
+    serving: &Serving,
+    call: &api::Call,
+    deadline: Instant,
+) -> Result<(), Status> {
     let resets = |state: &State| {
         let data = state.data();
         let keeps_checks = Compatibility::of(data).prepares_first_split()
@@ -148,7 +155,7 @@ async fn spare_working_programs(serving: &Serving, deadline: Instant) -> Result<
     };
     let set = serving.node.read(resets).await?;
     if !set.values.is_empty() {
-        change::make(serving, &api::Call::default(), Change::SettingsSet(set), deadline).await?;
+        change::make(serving, call, Change::SettingsSet(set), deadline).await?;
     }
     Ok(())
 }
@@ -163,6 +170,7 @@ fn may_have_run(status: &Status) -> bool {
 async fn keep_in_place(
     serving: &Serving,
     request: &Request<api::AssignSlotsRequest>,
+    call: &api::Call,
 ) -> Result<(Option<Problem>, Vec<pb::PlacementRule>), Status> {
     let deadline = deadline::of_change(request.metadata());
     let request = request.get_ref();
@@ -179,8 +187,7 @@ async fn keep_in_place(
         join_all(asked).await.into_iter().filter_map(Result::ok).flatten().collect();
     if is_new && samples.iter().any(|sample| !sample.keys.is_empty()) {
         let remove = pb::PlacementEdit { remove: owners.rules.clone(), ..Default::default() };
-        change::make(serving, &api::Call::default(), Change::PlacementEdit(remove), deadline)
-            .await?;
+        change::make(serving, call, Change::PlacementEdit(remove), deadline).await?;
         return Ok((Some(problem!(DefaultRulesRemoved {})), owners.rules));
     }
     match owners.misplaced(request, &samples).map_err(Status::internal)? {

@@ -9,6 +9,7 @@ use codis_state::losses;
 use codis_state::settings::{self, Setting};
 use tonic::{Request, Status};
 
+use super::operations::{self, LeaderFacts};
 use super::{groups, members, problems, view};
 use crate::server::live::INFO_FIELDS;
 use crate::server::serving::Serving;
@@ -52,7 +53,7 @@ async fn of(
         (serving.links.cross_slots(), Arc::clone(&serving.libraries));
     let (shape, sentinels) = (serving.shape.lock().clone(), serving.servers.sentinels());
     let (troubles, unstored) = (serving.servers.problems(), serving.servers.unstored_losses());
-    let polled = serving.servers.polled();
+    let (polled, of_leader) = (serving.servers.polled(), LeaderFacts::of(serving));
     let (mut status, data, found, troubles) = serving
         .node
         .read(move |state| {
@@ -83,6 +84,7 @@ async fn of(
                 losses: Some(api::Losses { losses }),
                 risks: Some(risks.clone()),
                 standby: standby.status(data),
+                operations: Some(of_leader.list(data)),
                 ..api::Status::default()
             };
             // The slots include them already.
@@ -97,6 +99,7 @@ async fn of(
             found.extend(super::shape::unfinished(data, shape.waits));
             found.extend(super::sentinels::too_few(data, &sentinels));
             found.extend(libraries.problems(data));
+            found.extend(data.imports.iter().filter_map(operations::interrupted));
             found.extend(risks.open);
             found.extend(status.standby.iter().flat_map(|it| it.problems.clone()));
             (status, rest, found, troubles)

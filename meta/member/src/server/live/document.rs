@@ -28,6 +28,9 @@ const SLOW_MAX: usize = 30;
 /// How many hot keys, big keys and busy clients are shown, of all proxies together.
 const BUSIEST_MAX: usize = 20;
 
+/// How many obstacles of an operation are shown.
+const OBSTACLES_MAX: usize = 3;
+
 /// How many characters of a key are shown.
 const KEY_CHARS_MAX: usize = 120;
 
@@ -53,6 +56,10 @@ pub(super) fn of(status: &api::Status, meter: &Meter) -> Value {
         ("load", json!(hour::sample(&meter.all(), clients, masters))),
         ("slots", runs(slots)),
         ("moves", status.moves.as_ref().map_or(Value::Null, moves)),
+        (
+            "operations",
+            status.operations.iter().flat_map(|it| &it.operations).map(operation).collect(),
+        ),
         ("groups", by(groups, |group| group.gid.to_string(), group)),
         ("proxy_count", json!(proxies.len())),
         ("proxies", by(proxies, token, |one| proxy(one, meter.of(&token(one))))),
@@ -142,6 +149,19 @@ fn survival(survival: &api::Survival) -> Value {
 fn phrase(phrase: &codis_problems::Phrase) -> Value {
     let text = codis_problems::english(phrase);
     json!({ "code": phrase.code, "arguments": phrase.arguments, "text": text })
+}
+
+fn operation(operation: &api::Operation) -> Value {
+    object([
+        ("name", operation.phrase.as_ref().map_or(Value::Null, phrase)),
+        ("phase", json!(operation.phase)),
+        ("progress", operation.progress.as_ref().map_or(Value::Null, phrase)),
+        ("awaits", operation.awaits.iter().map(phrase).collect()),
+        (
+            "obstacles",
+            operation.obstacles.iter().take(OBSTACLES_MAX).map(crate::json::of_problem).collect(),
+        ),
+    ])
 }
 
 fn spare(spare: &api::Spare) -> Value {

@@ -18,6 +18,7 @@ use tonic::Request;
 
 use super::world::{Condition, Looks, Step, SyncBudget, World};
 use super::{Findings, handover, heal, steps};
+use crate::server::admin::change::command;
 use crate::server::serving::{Services, Serving};
 
 /// The name of these steps in the history.
@@ -146,7 +147,9 @@ async fn pass(
     let backs_off =
         |step: &Step| memory.tried.iter().any(|(it, at, _)| it == step && now - *at < BACKOFF);
     due.retain(|step| !backs_off(step));
-    for (step, result) in run(services, serving, data.epoch, due).await {
+    let call =
+        api::Call { expect_epoch: data.epoch, goal_step: goal.map(goal::step), ..own_call() };
+    for (step, result) in run(services, serving, call, due).await {
         memory.tried.retain(|(known, ..)| *known != step);
         if let Err(why) = &result {
             tracing::warn!("a step towards the declared shape is retried: {why}");
@@ -184,7 +187,7 @@ async fn look(serving: &Serving, data: &pb::State) -> Looks {
 async fn run(
     services: &Services,
     serving: &Serving,
-    mut epoch: u64,
+    mut call: api::Call,
     steps: Vec<Step>,
 ) -> Vec<(Step, Result<(), String>)> {
     let (on_servers, changes): (Vec<Step>, Vec<Step>) =
@@ -192,27 +195,43 @@ async fn run(
     let mut results = Vec::new();
     for step in changes {
         let result = match &step {
-            Step::Change(change) => match make(serving, change.clone(), epoch).await {
+            Step::Change(change) => match make(serving, change.clone(), &call).await {
                 // The next pass decides again.
                 Err(ChangeError::Refused(it)) if it.code == pb::RefusalCode::EpochConflict => break,
-                made => made.map(|made| epoch = made.epoch).map_err(|error| error.to_string()),
+                made => made
+                    .map(|made| call.expect_epoch = made.epoch)
+                    .map_err(|error| error.to_string()),
             },
-            step => take(services, serving, step).await,
+            step => take(services, serving, step, call.goal_step).await,
         };
         results.push((step, result));
     }
-    let taken = join_all(on_servers.iter().map(|step| take(services, serving, step))).await;
+    let taken =
+        join_all(on_servers.iter().map(|step| take(services, serving, step, call.goal_step))).await;
     results.extend(on_servers.into_iter().zip(taken));
     results
 }
 
-async fn make(serving: &Serving, change: Change, epoch: u64) -> Result<pb::Outcome, ChangeError> {
-    serving.node.change_for(OPERATOR, None, epoch, change, Instant::now() + STEP_MAX).await
+fn own_call() -> api::Call {
+    api::Call { operator: OPERATOR.to_owned(), ..api::Call::default() }
+}
+
+async fn make(
+    serving: &Serving,
+    change: Change,
+    call: &api::Call,
+) -> Result<pb::Outcome, ChangeError> {
+    serving.node.submit(None, command(call, change), Instant::now() + STEP_MAX).await
 }
 
 /// Takes a step. Those that operators can take too go through their calls, with all checks.
-async fn take(services: &Services, serving: &Serving, step: &Step) -> Result<(), String> {
-    let call = Some(api::Call { operator: OPERATOR.to_owned(), ..api::Call::default() });
+async fn take(
+    services: &Services,
+    serving: &Serving,
+    step: &Step,
+    goal_step: Option<pb::GoalStep>,
+) -> Result<(), String> {
+    let call = Some(api::Call { goal_step, ..own_call() });
     let called = match step.clone() {
         Step::Change(change) => return record(serving, change).await,
         Step::Join(join) => return self::join(serving, join).await,
@@ -260,7 +279,7 @@ async fn after_failed_reset(
 }
 
 async fn record(serving: &Serving, change: Change) -> Result<(), String> {
-    make(serving, change, 0).await.map(drop).map_err(|error| error.to_string())
+    make(serving, change, &own_call()).await.map(drop).map_err(|error| error.to_string())
 }
 
 /// Puts a spare into a group, if it passes the checks of `group add` and is still as it was seen.

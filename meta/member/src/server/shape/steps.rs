@@ -4,11 +4,11 @@
 //! last, so a group never has fewer copies than it has before or after. A server that changes its
 //! group leaves one, is emptied in the pool, and joins the other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use codis_problems::{Code, Problem, Subject, problem};
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::Observation;
+use codis_reconcile::{Observation, can_restore};
 use codis_state::compatibility::Compatibility;
 use codis_state::goal::{destination, leave_of};
 use codis_state::script_keys::may_have_misplaced;
@@ -18,7 +18,7 @@ use codis_state::version::V6;
 use pb::command::Change;
 use pb::server_retire::Fate;
 
-use super::wanted::giver;
+use super::wanted::{giver, joiners};
 use super::world::{Condition, Next, Step, SyncBudget, World, follows};
 use crate::server::admin::plan::{assignments, reshape};
 
@@ -330,7 +330,15 @@ fn promote(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Nex
 fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
     let data = world.data;
     let placement = data.placement.clone().unwrap_or_default();
-    let (offline, moves) = reshape(data, goal);
+    let (offline, mut moves) = reshape(data, goal);
+    // Only the moves of the first plan were checked. An even balance is not worth an endless wait.
+    if goal.amendments > 0 {
+        let master = |id: u32| world.answer(&data.groups.get(&id)?.servers.first()?.address);
+        moves.retain(|one| {
+            let both = master(one.to).zip(master(one.from));
+            goal.drained.contains(&one.from) || both.is_none_or(|(to, from)| can_restore(to, from))
+        });
+    }
     // The keys of a keeper are where no rule has put them, and the assignment removes all rules.
     let keeps = !goal.keeper.is_empty() && !offline.is_empty();
     let rules = goal.placement.as_ref().filter(|it| it.rules != placement.rules && !keeps);
@@ -349,8 +357,16 @@ fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
         return next.problems.push(problem!(AwaitsRules {}));
     }
     if let Some(wanted) = rules {
-        let edit = pb::PlacementEdit { remove: placement.rules, add: wanted.rules.clone() };
+        let edit = pb::PlacementEdit {
+            remove: placement.rules,
+            add: wanted.rules.clone(),
+            must_fit: goal.must_fit.clone(),
+        };
         return next.change(Change::PlacementEdit(edit));
+    }
+    let targets = BTreeSet::from_iter(offline.iter().chain(&moves).map(|one| one.to));
+    if let Some(problem) = targets.into_iter().find_map(|id| lacks_replica(world, goal, id)) {
+        return next.problems.push(problem);
     }
     if !offline.is_empty() {
         return next.steps.extend(assignments(&offline).into_iter().map(Step::Assign));
@@ -364,6 +380,10 @@ fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
         return next.steps.push(Step::Move(moves));
     }
     for group in goal.drained.iter().filter_map(|id| data.groups.get(id)) {
+        if world.has_slots(group.id) {
+            next.problems.push(problem!(AwaitsMoves {}));
+            continue;
+        }
         let has_copies = |groups: &[u32]| groups.contains(&group.id);
         // A dead server cannot remove its copies. Without a receipt, they are of an unfinished
         // move.
@@ -380,6 +400,18 @@ fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
             Err(problem) => next.problems.push(*problem),
         }
     }
+}
+
+/// Names a target that was planned with a replica, and has none because that was removed.
+fn lacks_replica(world: &World<'_>, goal: &pb::Goal, id: u32) -> Option<Problem> {
+    let group = world.data.groups.get(&id)?;
+    let is_gone = |join: &&pb::goal::Join| {
+        group.servers.iter().all(|server| server.address != join.address)
+            && joiners(world.data).all(|it| it.address != join.address)
+    };
+    let gone = goal.joins.iter().filter(|join| join.group == id).find(is_gone)?;
+    let has_replica = members(group).skip(1).any(|replica| world.is_in_step(group, replica));
+    (!has_replica).then(|| problem!(AwaitsNewReplica { server: gone.address, group: id }))
 }
 
 /// How many keys leave the product with a drained master, or why it must stay. The pool names such

@@ -1,7 +1,7 @@
 //! Targets that lose copies: by eviction, or by a flush.
 //!
 //! A target may evict whole keys: that is what a cache does. But it must not keep a part of a large
-//! key. And the copy's mark may be evicted or deleted like any key, so its loss restarts the copy
+//! key. And the copy's mark may be evicted or deleted like any key, so its loss counts
 //! only if the server's counters do not rule out a flush.
 
 use codis_conventions::info::Info;
@@ -10,14 +10,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
+use futures_util::future::join_all;
 
+use super::super::board::Board;
 use super::super::evidence::receipt;
 use super::super::keys::Named;
-use super::super::link::{CALL_MAX, Link};
+use super::super::link::{CALL_MAX, Link, visit_replica};
 use super::super::memory::{Evicts, Memory};
+use super::super::plan::replica_records;
 use super::super::trouble::Trouble;
 use super::super::{Member, Servers};
 use super::Copying;
+use super::lane::Lane;
 use codis_client::{Connection, Net, Request, Value, request};
 
 /// How often a target that may evict is asked whether it has.
@@ -65,6 +69,11 @@ impl Counters {
     /// Whether it may evict keys without a time to live, as the copies of large keys are.
     pub(super) fn evicts_any(&self) -> bool {
         self.memory.evicts == Evicts::Any
+    }
+
+    /// Counts only the flushes after `now` from here on.
+    pub(super) fn accept_flushes(&mut self, now: &Self) {
+        self.flushes = now.flushes;
     }
 
     /// Whether a database that has received `copies` keys since `before` was not emptied: no flush
@@ -133,12 +142,51 @@ impl Pieces {
         self.0.insert(named.clone(), State::There);
     }
 
+    pub(super) fn forget(&mut self, database: u32) {
+        self.0.retain(|named, _| named.0 != database);
+    }
+
     pub(super) fn is_evicted(&self, named: &Named) -> bool {
         self.0.get(named) == Some(&State::Evicted)
     }
 }
 
+impl<C: Connection> Lane<'_, C> {
+    /// The databases in which a flush may have removed copies, and the counters that show it.
+    pub(super) async fn lost_databases(
+        &mut self,
+        board: &Board,
+        source: u32,
+    ) -> Result<(Vec<u32>, Counters), Trouble> {
+        let marks = self.link.ask(self.foreign_counts.ask_marks(), CALL_MAX).await?;
+        let counters = self.count(board, source).await?;
+        let is_lost = |(mark, copies): &(&Value, (u32, i64))| {
+            mark.bytes().is_none() && !counters.rule_out_flush(&self.counters, *copies)
+        };
+        let lost = marks.iter().zip(self.foreign_counts.counts()).filter(is_lost);
+        Ok((lost.map(|(_, (database, _))| database).collect(), counters))
+    }
+}
+
 impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
+    /// The replica of a group whose `maxmemory` leaves the least room, of those that answer.
+    pub(super) async fn smallest_replica(
+        &self,
+        group: u32,
+    ) -> Result<Option<(String, Memory)>, Trouble> {
+        let mover = self.mover;
+        let replicas = mover.member.read_stale(move |state| replica_records(state, group)).await?;
+        let ask = async |server: &pb::Server| {
+            let mut link = visit_replica(mover.net, server, mover.password).await.ok()?;
+            let memory = Memory::read(&link.info(&["memory", "keyspace"]).await.ok()?);
+            memory.max_bytes.map(|_| (server.address.clone(), memory))
+        };
+        // Clients may wait at a barrier, and a server that hangs must not hold them up.
+        let asked = replicas.iter().filter(|_| self.most == Duration::MAX);
+        let answers = join_all(asked.map(ask)).await.into_iter().flatten();
+        Ok(answers.min_by_key(|(_, memory)| memory.without_eviction().room_bytes()))
+    }
+
     /// Reports the keys that targets have evicted, from time to time. Gives up targets that have no
     /// room left, before their own clients get errors.
     pub(super) async fn watch_memory(&mut self) -> Result<(), Trouble> {
@@ -158,7 +206,12 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         for group in due {
             let Some(lane) = self.lanes.get_mut(&group) else { continue };
             let is_filling = lane.window.unmeasured >= lane.measure_every();
-            let counted = lane.count(self.mover.board, self.plan.source.group).await;
+            // Reading the marks keeps them from being evicted as idle.
+            let marks = if is_time { lane.foreign_counts.ask_marks() } else { Vec::new() };
+            let counted = match lane.link.ask(marks, CALL_MAX).await {
+                Ok(_) => lane.count(self.mover.board, self.plan.source.group).await,
+                Err(trouble) => Err(trouble),
+            };
             let room = counted.and_then(|_| lane.ensure_room(u64::from(is_filling)));
             if let Err(trouble) = room {
                 self.block(group, trouble);
@@ -193,17 +246,16 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         for (group, lane) in &mut self.lanes {
             receipts.push(receipt(&mut lane.link, *group).await?);
             lane.link.ask(lane.foreign_counts.tell(now), CALL_MAX).await?;
-            let marks = lane.link.ask(lane.foreign_counts.ask_marks(), CALL_MAX).await?;
-            let counters = lane.count(self.mover.board, self.plan.source.group).await?;
-            let is_intact = |(mark, copies): (&Value, (u32, i64))| {
-                mark.bytes().is_some() || counters.rule_out_flush(&lane.counters, copies)
-            };
+            let (lost, counters) =
+                lane.lost_databases(self.mover.board, self.plan.source.group).await?;
             let server = &lane.place.address;
             if counters.evicts_any() && !lane.counters.evicts_any() {
                 return Err(Trouble::Restart(reason!(BeganToEvict { server })));
             }
-            if !marks.iter().zip(lane.foreign_counts.counts()).all(is_intact) {
-                return Err(Trouble::Restart(reason!(Flushed { server })));
+            if !lost.is_empty() {
+                lane.is_saved = false;
+                self.flushed.extend(lost);
+                return Err(Trouble::Unfit(reason!(Flushed { server })));
             }
         }
         Ok(receipts)

@@ -63,6 +63,10 @@ pub(super) struct Lane<'p, C> {
     pub(super) counters: Counters,
     /// Its memory when it was last measured.
     pub(super) memory: Memory,
+    /// Nobody has agreed that it evicts keys for the copies.
+    pub(super) must_fit: bool,
+    /// If so, its replica with the least room, and that one's memory before the first copy.
+    pub(super) replica: Option<(String, Memory)>,
     /// How many keys it has received.
     pub(super) foreign_counts: ForeignCounts,
     /// When it was last shown that the connection is in use, if it has received no keys.
@@ -74,7 +78,7 @@ impl<'p, C: Connection> Lane<'p, C> {
     pub(super) fn new(
         place: &'p GroupMaster,
         (link, file): (Link<C>, File),
-        source: u32,
+        foreign_counts: ForeignCounts,
         counters: Counters,
     ) -> Self {
         Self {
@@ -92,7 +96,9 @@ impl<'p, C: Connection> Lane<'p, C> {
             pieces: Pieces::default(),
             memory: counters.memory,
             counters,
-            foreign_counts: ForeignCounts::of_group(source),
+            must_fit: false,
+            replica: None,
+            foreign_counts,
             told: Duration::ZERO,
         }
     }
@@ -119,22 +125,35 @@ impl<'p, C: Connection> Lane<'p, C> {
         Ok(now)
     }
 
-    /// The bytes that it may still receive; `None` if it makes room by itself, or does not tell.
-    fn room(&self) -> Option<u64> {
-        self.memory.room_bytes().filter(|_| !self.memory.can_evict())
+    /// The bytes that it may still receive, the server that limits them, and whether that could
+    /// evict keys. `None` if it makes room by itself, or does not tell.
+    fn room(&self) -> Option<(u64, &str, bool)> {
+        let memory = if self.must_fit { self.memory.without_eviction() } else { self.memory };
+        let room = memory.room_bytes().filter(|_| !memory.can_evict());
+        let own = room.map(|room| (room, &*self.place.address, self.memory.can_evict()));
+        // A replica takes more than its limit, and evicts that when it is promoted.
+        let of_replica = self.replica.as_ref().and_then(|(address, memory)| {
+            let grown = self.memory.used_bytes?.saturating_sub(self.counters.memory.used_bytes?);
+            let room = memory.without_eviction().room_bytes()?.saturating_sub(grown);
+            Some((room, &**address, memory.can_evict()))
+        });
+        own.into_iter().chain(of_replica).min_by_key(|(room, ..)| *room)
     }
 
     /// How many bytes it may receive before its memory is measured again.
     pub(super) fn measure_every(&self) -> u64 {
-        self.room().map_or(u64::MAX, |room| (room / EXPANSION_MAX).max(MEASURE_BYTES_MIN))
+        self.room().map_or(u64::MAX, |(room, ..)| (room / EXPANSION_MAX).max(MEASURE_BYTES_MIN))
     }
 
     /// Fails unless it had room for this many bytes when it was last measured.
     pub(super) fn ensure_room(&self, bytes: u64) -> Result<(), Trouble> {
-        if self.room().is_none_or(|room| room >= bytes) {
+        let Some((_, server, can_evict)) = self.room().filter(|(room, ..)| *room < bytes) else {
             return Ok(());
-        }
-        Err(Trouble::Full(reason!(NoRoom { server: self.place.address })))
+        };
+        Err(Trouble::Full(match can_evict {
+            true => reason!(NoRoomWithoutEviction { server, group: self.place.group }),
+            false => reason!(NoRoom { server }),
+        }))
     }
 
     /// The size of the pending writes.
@@ -351,7 +370,7 @@ mod tests {
         let mover = parts.mover();
         let link = mover.open(place).await.expect("it answers");
         let file = mover.files.take().expect("there are enough");
-        Lane::new(place, (link, file), 1, Counters::default())
+        Lane::new(place, (link, file), ForeignCounts::of_group(1, []), Counters::default())
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@
 //! little memory, however many there are. If another key has the same hash, it is also copied from
 //! the source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
@@ -100,6 +100,8 @@ pub(super) struct Snapshot<C> {
     is_of_replica: bool,
     began: Duration,
     written: Written,
+    /// The databases that are scanned instead.
+    skipped: BTreeSet<u32>,
     /// The source's time in ms, and when it was read.
     clock: (i64, Duration),
     /// Whether parts list the keys that expire.
@@ -132,6 +134,7 @@ impl<C: Connection> Snapshot<C> {
             is_of_replica,
             began: clock.1,
             written: Written::default(),
+            skipped: BTreeSet::new(),
             clock,
             lists_expiries: false,
             open: None,
@@ -142,6 +145,12 @@ impl<C: Connection> Snapshot<C> {
     /// Notes that a key was written to.
     pub(super) fn note(&mut self, database: u32, key: &[u8]) {
         self.written.add(database, key);
+    }
+
+    /// Leaves out the keys of a database from now on.
+    pub(super) fn skip(&mut self, database: u32) {
+        self.skipped.insert(database);
+        self.open.take_if(|open| open.database == database);
     }
 
     /// Whether TIME should be asked.
@@ -181,10 +190,10 @@ impl<C: Connection> Snapshot<C> {
                 match event {
                     Event::Key(key) => {
                         part.passed += 1;
-                        let group =
-                            destinations.of(u32::try_from(key.database).unwrap_or(0), key.name);
-                        self.open =
-                            (group != 0).then(|| Open::new(&key, group, self.is_of_replica, age_s));
+                        let database = u32::try_from(key.database).unwrap_or(0);
+                        let group = destinations.of(database, key.name);
+                        self.open = (group != 0 && !self.skipped.contains(&database))
+                            .then(|| Open::new(&key, group, self.is_of_replica, age_s));
                         let Buffers { key: name, value, .. } = &mut self.buffers;
                         name.clear();
                         name.extend_from_slice(key.name);

@@ -200,14 +200,19 @@ pub(super) fn rehome(groups: &Sizes, slots: &mut [Slot]) -> Vec<Move> {
 
 /// The offline slots that a goal assigns, and the slots that it then moves.
 pub(in crate::server) fn reshape(data: &pb::State, goal: &pb::Goal) -> (Vec<Move>, Vec<Move>) {
-    let stays = |group: &&pb::Group| !group.servers.is_empty() && !goal.drained.contains(&group.id);
+    let stays = |group: &&pb::Group| {
+        !group.servers.is_empty()
+            && !goal.drained.contains(&group.id)
+            && !goal.emptied.contains(&group.id)
+    };
     let groups = sizes(data.groups.values().filter(stays).map(|group| group.id), &goal.capacities);
     let one = |(number, slot): (u32, &pb::Slot)| {
         let group = slot.action.as_ref().map_or(slot.group, |action| action.target);
-        Slot { number, group, weight: 1, moves: false }
+        let is_fixed = goal.fixed_slots.binary_search(&number).is_ok();
+        Slot { number, group, weight: 1, moves: is_fixed && !goal.drained.contains(&group) }
     };
     let mut slots: Vec<Slot> = (0..).zip(&data.slots).map(one).collect();
-    slots.retain(|slot| slot.group != 0 || goal.assigns);
+    slots.retain(|slot| slot.group != 0 || goal.assigns && !slot.moves);
     let has_keys = |group: &&pb::Group| group.servers.iter().any(|it| it.address == goal.keeper);
     let mut offline = Vec::new();
     if let Some(keeper) = data.groups.values().find(has_keys) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use api::memory_plan::{Fill, Transfer};
 use codis_conventions::text::bytes;
-use codis_problems::{Notes as _, Problem, problem};
+use codis_problems::{Code, Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_reconcile::moves::{Evicts, Memory};
 
@@ -28,6 +28,8 @@ pub(in crate::server) enum Capacity {
 pub(in crate::server) struct Forecast {
     pub(in crate::server) verdicts: Vec<Capacity>,
     pub(in crate::server) memory: api::MemoryPlan,
+    /// The groups for which no eviction is foreseen.
+    pub(in crate::server) must_fit: Vec<u32>,
 }
 
 impl Forecast {
@@ -96,12 +98,30 @@ impl Moves {
         needed.zip(memory.room_bytes()).is_some_and(|(needed, room)| needed <= room)
     }
 
-    /// Whether no size of the keys could lead to [`Capacity::NoRoom`].
+    /// The groups for which no verdict foresees an eviction. A cache that is full evicts keys anyway.
+    /// Others than the targets count too, because an amended plan may send them slots.
+    pub(super) fn must_fit(&self, answers: &Answers, verdicts: &[Capacity]) -> Vec<u32> {
+        let is_foreseen = |group: u32| {
+            let warns = |verdict: &Capacity| {
+                let Capacity::Warning(problem) = verdict else { return false };
+                (Code::RoomByEviction.is_of(problem)
+                    || Code::RoomByEvictionOfExpiring.is_of(problem))
+                    && problem.subject.iter().any(|subject| subject.gid == group)
+            };
+            let is_full =
+                |it: Memory| it.can_evict() && it.without_eviction().room_bytes() == Some(0);
+            verdicts.iter().any(warns) || self.of_master(answers, group).is_ok_and(is_full)
+        };
+        self.holders.keys().copied().filter(|id| self.is_strict && !is_foreseen(*id)).collect()
+    }
+
+    /// Whether no size of the keys could lead to [`Capacity::NoRoom`], or change a consent.
     pub(super) fn cannot_fail(&self, answers: &Answers) -> bool {
         self.targets.iter().all(|(id, target)| {
             let all =
                 self.holders(*id).iter().filter_map(|it| self.of_holder(answers, *id, it).ok());
-            all.into_iter().all(|it| it.can_evict() || self.is_ample(answers, target, &it))
+            all.into_iter()
+                .all(|it| it.can_evict() && !self.is_strict || self.is_ample(answers, target, &it))
         })
     }
 
@@ -198,6 +218,7 @@ impl Moves {
                 });
             }
         }
+        forecast.must_fit = self.must_fit(answers, &forecast.verdicts);
         if !forecast.verdicts.iter().any(|it| matches!(it, Capacity::NoRoom(_))) {
             forecast.verdicts.extend(overfilled_machines(answers, &growth).map(Capacity::Warning));
         }

@@ -6,10 +6,12 @@ mod forecast;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::moves::Memory;
-use codis_reconcile::{Machines, SlotWeight};
+use codis_reconcile::{Machines, Observation, SlotWeight, can_restore};
 use codis_state::compatibility::Compatibility;
+use codis_state::placement_rules::groups_with_slots;
 use codis_state::spares::members;
 use futures_util::{StreamExt as _, stream};
 
@@ -53,6 +55,10 @@ pub(in crate::server) struct Moves {
     rules: Option<Vec<pb::PlacementRule>>,
     /// A replica that is too small refuses the change, instead of causing a warning.
     must_fit_replicas: bool,
+    /// See [`Compatibility::checks_moves_strictly`].
+    is_strict: bool,
+    /// The sources and targets of the slots that begin to move.
+    routes: BTreeSet<(u32, u32)>,
 }
 
 /// What the servers have answered, or why they have not.
@@ -70,16 +76,39 @@ fn last_rules(data: &pb::State) -> &[pb::PlacementRule] {
     data.placement.as_ref().map_or(&[], |it| it.change.as_ref().map_or(&it.rules, |it| &it.rules))
 }
 
+/// Why keys could never move from one master to another. Each comes with its address.
+pub(in crate::server) fn unreadable(
+    (source, newer): (&String, &Observation),
+    (target, older): (&String, &Observation),
+) -> Option<Problem> {
+    let [version, older_version] = [newer, older].map(|it| it.version().unwrap_or_default());
+    (!can_restore(older, newer))
+        .then(|| problem!(TargetTooOld { source, version, target, older: older_version }))
+}
+
 impl Moves {
     /// The moves of slots that the state `after` has in addition to `before`.
     pub(in crate::server) fn between(before: &pb::State, after: &pb::State) -> Self {
         let target_of = |slot: &pb::Slot| Some(slot.action.as_ref()?.target);
-        let new = before.slots.iter().zip(&after.slots).filter(|(old, _)| old.action.is_none());
-        let new = new.filter_map(|(_, slot)| Some((target_of(slot)?, Target::default())));
-        let mut targets: BTreeMap<u32, Target> = new.collect();
+        let new = before.slots.iter().zip(&after.slots);
+        let new = new.filter(|(old, new)| target_of(old) != target_of(new));
+        let routes: BTreeSet<_> =
+            new.filter_map(|(_, slot)| Some((slot.group, target_of(slot)?))).collect();
+        let mut targets =
+            BTreeMap::from_iter(routes.iter().map(|(_, to)| (*to, Target::default())));
+        // Rules that are queued take effect first, and bring the slots keys of any group.
+        let queued = before.placement.as_ref().and_then(|placement| placement.change.as_ref());
+        let rules = queued.map(|change| change.rules.clone());
+        let owners = groups_with_slots(before);
         for (number, slot) in after.slots.iter().enumerate() {
-            if let Some(target) = target_of(slot).and_then(|group| targets.get_mut(&group)) {
-                target.coming.entry(slot.group).or_default().push(number);
+            if let Some((to, target)) =
+                target_of(slot).and_then(|to| Some((to, targets.get_mut(&to)?)))
+            {
+                let others =
+                    owners.iter().filter(|it| rules.is_some() && ![to, slot.group].contains(it));
+                for source in others.chain([&slot.group]) {
+                    target.coming.entry(*source).or_default().push(number);
+                }
             }
             for group in &slot.leftovers_at {
                 targets.entry(*group).and_modify(|target| target.copies.push(number));
@@ -111,7 +140,8 @@ impl Moves {
             );
         }
         let must_fit_replicas = Compatibility::of(before).plans_by_maxmemory();
-        Self { targets, masters, holders, empty, rules: None, must_fit_replicas }
+        let is_strict = Compatibility::of(before).checks_moves_strictly();
+        Self { targets, masters, holders, empty, rules, must_fit_replicas, is_strict, routes }
     }
 
     /// The keys that go to other groups if these rules take effect, with the slots on the groups
@@ -158,18 +188,31 @@ impl Moves {
         self.judge(&self.with_weights(serving, answers).await)
     }
 
-    /// Why the keys cannot fit, if that is so. Nothing is measured if each target could take all
-    /// data of its sources, or makes room by itself.
-    pub(super) async fn refusal(&self, serving: &Serving) -> Option<String> {
+    /// The groups that must not evict keys. Nothing is measured if each could take all data of its
+    /// sources.
+    ///
+    /// # Errors
+    /// The keys cannot fit, or a target cannot read them.
+    pub(super) async fn check(&self, serving: &Serving) -> Result<Vec<u32>, Box<Problem>> {
+        let poll = serving.servers.polled();
+        let master =
+            |id: &u32| poll.get_key_value(self.masters.get(id)?).map(|(at, it)| (at, &it.last));
+        let mut routes = self.routes.iter().filter(|_| self.is_strict);
+        if let Some(problem) = routes.find_map(|(from, to)| unreadable(master(from)?, master(to)?))
+        {
+            return Err(problem.into());
+        }
         let answers = self.memories(serving).await;
         if self.cannot_fail(&answers) {
-            return None;
+            return Ok(self.must_fit(&answers, &[]));
         }
-        let forecast = self.judge(&self.with_weights(serving, answers).await);
-        forecast.verdicts.into_iter().find_map(|verdict| match verdict {
-            Capacity::NoRoom(problem) => Some(problem.text),
+        let Forecast { verdicts, must_fit, .. } =
+            self.judge(&self.with_weights(serving, answers).await);
+        let refusal = verdicts.into_iter().find_map(|verdict| match verdict {
+            Capacity::NoRoom(problem) => Some(problem),
             Capacity::Fits(_) | Capacity::Warning(_) => None,
-        })
+        });
+        refusal.map_or(Ok(must_fit), |problem| Err(problem.into()))
     }
 
     /// Masters and new servers are asked now. For the others, the last poll is enough.

@@ -10,7 +10,7 @@ use codis_conventions::text::count;
 use codis_problems::{Notes as _, Phrase, Problem, english, phrase, problem};
 use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
-use codis_reconcile::{Machines, Observation, Polled, can_restore};
+use codis_reconcile::{Machines, Observation, Polled};
 use codis_state::compatibility::Compatibility;
 use codis_state::settings::write_acks;
 use codis_state::spares::members;
@@ -21,6 +21,7 @@ use super::layout::{Candidate, Seats};
 use super::wanted::Wanted;
 use super::world::{Condition, Looks};
 use crate::server::admin::plan::reshape;
+use crate::server::admin::room;
 use crate::server::survival;
 
 /// A plan, and the groups, slots and settings that the product has at its end. Slots that would
@@ -319,11 +320,7 @@ impl<'a> Planner<'a> {
             let address = &after.groups.get(&id)?.servers.first()?.address;
             Some((address, self.candidate(address).facts?))
         };
-        let ((source, newer), (target, older)) = (master(from)?, master(to)?);
-        let (version, older_version) =
-            (newer.version().unwrap_or_default(), older.version().unwrap_or_default());
-        (!can_restore(older, newer))
-            .then(|| problem!(TargetTooOld { source, version, target, older: older_version }))
+        room::unreadable(master(from)?, master(to)?)
     }
 
     /// Plans that servers without a seat leave their groups.

@@ -9,7 +9,8 @@
 // their way: groups have only their `order`. `problems` are those of problem.proto; a leader of
 // release 0.2 sends only their texts, in `severe` and `notes`. `commands` are [name,
 // requests/s, errors/s, mean latency in µs], and `failovers` are [seconds since 1970, group].
-// `survival` has the phrases of one line.
+// `survival` has the phrases of one line. `operations` are those of admin.proto, with the phrase as
+// `name`.
 
 /** @type {Record<string, any>} The current document. */
 export let product = {};

@@ -64,6 +64,30 @@ function health(redraw) {
       t('Show all {0}', whole(all.length))));
 }
 
+/**
+ * The phase of an operation in the page's language.
+ * @param {string} phase
+ * @returns {string}
+ */
+const phaseName = (phase) => ({
+  queued: t('queued'), running: t('running'), 'at-barrier': t('at the barrier'),
+  finishing: t('finishing'), interrupted: t('interrupted'),
+})[phase] ?? phase;
+
+/** What is running, how far it is, and what it waits for. */
+function operations() {
+  /** @type {(one: Record<string, any>) => any} */
+  const item = ({ name, phase, progress, awaits = [], obstacles = [] }) => h('li', {},
+    said(name),
+    h('span', { class: 'soft' }, ` · ${[
+      phaseName(phase), progress && said(progress),
+      ...awaits.map((/** @type {any} */ other) => t('waits for {0}', said(other))),
+      ...obstacles.map((/** @type {any} */ obstacle) => said(obstacle)),
+    ].filter(Boolean).join(' · ')}`));
+  return product.operations && h('section', { class: 'panel', id: 'operations' },
+    h('h2', {}, t('Operations')), h('ul', { class: 'plain' }, product.operations.map(item)));
+}
+
 /** The samples of the last hour, followed by the current figures: `[unix seconds, ...]`. */
 function samples(places) {
   const hour = Object.entries(product.hour ?? {}).sort(([a], [b]) => a - b);
@@ -85,6 +109,7 @@ export function overview(redraw) {
   return [
     h('h1', { class: 'hidden' }, t('Overview')),
     health(redraw),
+    operations(),
     movesPanel(true),
     h('div', { class: 'cards' },
       card('requests', t('Requests per second'), [0], count),
