@@ -2,7 +2,8 @@
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
 	bench-backup bench-standby bench-overload bench-write-acks bench-users bench-instructions soak fleet \
-	audit clients fuzz proto commands settings problems compatibility metrics interfaces behaviour package fixtures
+	audit clients fuzz proto commands settings problems operations compatibility metrics interfaces behaviour package \
+	fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -40,6 +41,9 @@ settings: ## Regenerate the tables of docs/reference/proxy-settings.md from prox
 
 problems: ## Regenerate the table of docs/reference/problems.md from meta/problems/src/catalogue.rs
 	CODIS_WRITE_PROBLEMS=1 T=the_reference_page_lists_every_problem scripts/test.sh small
+
+operations: ## Regenerate the table of docs/reference/operations.md from meta/state/src/operations/table.rs
+	CODIS_WRITE_OPERATIONS=1 T=the_page_of_operations scripts/test.sh small
 
 compatibility: ## Regenerate the table of docs/reference/release-compatibility.md from meta/state/src/compatibility.rs
 	CODIS_WRITE_COMPATIBILITY=1 T=the_page_of_compatibility scripts/test.sh small
@@ -99,7 +103,7 @@ fixtures: ## Keep what the programs of RELEASE=0.4 store, as fixtures for the te
 soak: ## Run long fault tests, checks and simulations; CODIS_FAULT_SECONDS=600, SEEDS=1000000
 	@scripts/soak.sh
 
-fleet: ## Run random histories on real servers, which it installs; SEEDS=100, SEED=first, RELEASE=0.4 or OF=FOLDER
+fleet: ## Run random histories on real servers; SEEDS=100, SEED=first, PAIRS=1, RELEASE=0.4 or OF=FOLDER
 	@$(BOUND) scripts/fleet.sh
 
 clients: ## Test client libraries, also during faults, and 85 applications with a plain Redis and with clusters

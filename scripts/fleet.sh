@@ -10,6 +10,7 @@
 #   PRESSURE  if set, only each seed's stall, slow pipeline or full disk
 #   MACHINES  if set, only the product whose machines and zones die
 #   STANDBY   if set, only the primary and its standby
+#   PAIRS     if set, the pairs of the table of operations instead: all, or that with the number SEED
 set -euo pipefail
 [ -z "${OF:-}" ] || OF=$(realpath "$OF")
 cd "$(dirname "$0")/.."
@@ -28,7 +29,8 @@ fi
 cargo build --locked --workspace "${build[@]}"
 
 [ -z "${SEED:-}" ] || : "${SEEDS:=1}"
+[ -z "${PAIRS:-}" ] || : "${SEEDS:=10000}"
 exec "$target/debug/codis-fleet" --programs "${OF:-$target/debug}" --logs "$target/fleet" \
     --seed "${SEED:-0}" --seeds "${SEEDS:-100}" --jobs "${JOBS:-$((2 * $(nproc)))}" \
     ${NAMES:+--only-names} ${PRESSURE:+--only-pressure} ${MACHINES:+--only-machines} \
-    ${STANDBY:+--only-standby}
+    ${STANDBY:+--only-standby} ${PAIRS:+--only-pairs}

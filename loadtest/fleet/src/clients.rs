@@ -202,10 +202,15 @@ impl Clients {
 
     /// Reads every item that has an acknowledged write. The writers must be idle.
     pub(crate) fn read_back(&self, proxy: usize) -> Checked<Vec<(usize, Seen)>> {
+        self.read_back_at(&self.proxies[proxy])
+    }
+
+    /// The same through any proxy.
+    pub(crate) fn read_back_at(&self, proxy: &str) -> Checked<Vec<(usize, Seen)>> {
         let ledger = self.ledger();
         let owed = ledger.entries.iter().enumerate().filter(|(_, entry)| entry.is_owed());
         let owed: Vec<(usize, &Item)> = owed.map(|(index, entry)| (index, &entry.item)).collect();
-        let (mut session, mut seen) = (Session::to(&self.proxies[proxy]), Vec::new());
+        let (mut session, mut seen) = (Session::to(proxy), Vec::new());
         for items in owed.chunks(PIPELINE_ITEMS) {
             let reads: Vec<Vec<Command>> = items.iter().map(|(_, item)| item.read()).collect();
             let replies = read_patiently(&mut session, &reads.concat())?;

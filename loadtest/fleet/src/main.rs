@@ -5,7 +5,8 @@
 //! own network, in which every server, member and proxy has a host. The seed does not decide the
 //! timing, so a failure may need several runs to appear again.
 //!
-//! This crate knows only what users know of the programs: command lines, files and replies.
+//! This crate knows only what users know of the programs: command lines, files and replies, and
+//! the table of operations.
 
 #![allow(clippy::print_stdout, reason = "the output is the result of this program")]
 
@@ -22,6 +23,7 @@ mod machines;
 mod names;
 mod operations;
 mod operator;
+mod pairs;
 mod password;
 mod pressure;
 mod releases;
@@ -83,6 +85,9 @@ struct Options {
     /// Skip everything of a seed but the primary and its standby, which every fourth seed has
     #[arg(long)]
     only_standby: bool,
+    /// Take each seed for the number of a pair in the table of operations, and end with the last one
+    #[arg(long)]
+    only_pairs: bool,
     /// Do not fail if releases are missing, or if this machine allows no network namespace
     #[arg(long)]
     skip_missing: bool,
@@ -107,7 +112,10 @@ impl Options {
 }
 
 fn main() -> ExitCode {
-    let options = Options::parse();
+    let mut options = Options::parse();
+    if options.only_pairs {
+        options.seeds = options.seeds.min((pairs::all().len() as u64).saturating_sub(options.seed));
+    }
     let installed = Installed::find();
     let passed = match options.inside {
         true => run_inside(&options, &installed),
@@ -131,15 +139,15 @@ fn run_inside(options: &Options, installed: &Installed) -> bool {
     let (programs, folder) = (options.programs(), options.folder(options.seed));
     let (network, server) = (Rc::new(Network::new()), installed.program(plan.setup.groups[0][0]));
     let machines = || machines::run(options.seed, &network, (&programs, server), &folder);
-    let standby = || {
-        let releases = installed.releases().into_iter().filter(|it| *it >= Release::Redis70);
-        match fastrand::Rng::with_seed(options.seed).choice(Vec::from_iter(releases)) {
-            Some(it) => sites::run(options.seed, (&programs, installed.program(it)), &folder),
-            None => Ok("no release for a standby is installed".to_owned()),
-        }
-    };
+    let releases = installed.releases().into_iter().filter(|it| *it >= Release::Redis70);
+    let recent = fastrand::Rng::with_seed(options.seed).choice(Vec::from_iter(releases));
+    let recent = recent.map(|it| (&*programs, installed.program(it)));
+    let skipped = || Ok("no release from Redis 7.0 on is installed".to_owned());
+    let standby = || recent.map_or_else(skipped, |it| sites::run(options.seed, it, &folder));
     let result = if options.only_machines {
         machines()
+    } else if options.only_pairs {
+        recent.map_or_else(skipped, |it| pairs::run((options.seed, &plan.setup), it, &folder))
     } else if options.only_standby {
         standby()
     } else {
@@ -217,6 +225,7 @@ fn run_apart(options: &Options, seed: u64) -> Result<(), String> {
         .args(options.only_pressure.then_some("--only-pressure"))
         .args(options.only_machines.then_some("--only-machines"))
         .args(options.only_standby.then_some("--only-standby"))
+        .args(options.only_pairs.then_some("--only-pairs"))
         .stdin(Stdio::null())
         .stderr(history.try_clone().expect("a file can be opened twice"))
         .stdout(history)
@@ -232,6 +241,8 @@ fn run_apart(options: &Options, seed: u64) -> Result<(), String> {
         return Ok(());
     }
     let folder = folder.display();
-    println!("seed {seed} FAILED\n{history}logs: {folder}\nrun it again: make fleet SEED={seed}\n");
+    let again =
+        format!("make fleet {}SEED={seed}", if options.only_pairs { "PAIRS=1 " } else { "" });
+    println!("seed {seed} FAILED\n{history}logs: {folder}\nrun it again: {again}\n");
     Err(result.to_owned())
 }
