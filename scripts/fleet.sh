@@ -10,7 +10,7 @@
 #   PRESSURE  if set, only each seed's stall, slow pipeline or full disk
 #   MACHINES  if set, only the product whose machines and zones die
 #   STANDBY   if set, only the primary and its standby
-#   PAIRS     if set, the pairs of the table of operations instead: all, or that with the number SEED
+#   PAIRS     if set, the pairs of the table of operations instead: all, or number SEED
 set -euo pipefail
 [ -z "${OF:-}" ] || OF=$(realpath "$OF")
 cd "$(dirname "$0")/.."

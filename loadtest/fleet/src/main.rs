@@ -85,7 +85,7 @@ struct Options {
     /// Skip everything of a seed but the primary and its standby, which every fourth seed has
     #[arg(long)]
     only_standby: bool,
-    /// Take each seed for the number of a pair in the table of operations, and end with the last one
+    /// Take each seed for the number of a pair in the table of operations, up to the last one
     #[arg(long)]
     only_pairs: bool,
     /// Do not fail if releases are missing, or if this machine allows no network namespace

@@ -31,7 +31,8 @@ table! { ();
     ImportResumed { source } "the copy from {source} is running again" "从 {source} 的复制已重新运行";
     ImportStopped { source } "the copy from {source} is interrupted" "从 {source} 的复制已中断";
     ImportFinished { source } "the copy from {source} is complete" "从 {source} 的复制已完成";
-    ImportAbandoned { source } "the copy from {source} ends without a key" "从 {source} 的复制未写入任何键即结束";
+    ImportAbandoned { source } "the copy from {source} ends without a key"
+        "从 {source} 的复制未写入任何键即结束";
     ImportAcknowledged { id } "the interrupted operation {id} is acknowledged" "已确认中断的操作 {id}";
     EvictionAllowed { group }
         "group {group} may evict keys for the moves that are queued or planned now"

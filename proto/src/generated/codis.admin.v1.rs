@@ -1080,8 +1080,8 @@ pub struct MigrateSlotsRequest {
     /// the group that the plan names.
     #[prost(message, repeated, tag = "7")]
     pub moves: ::prost::alloc::vec::Vec<PlannedMove>,
-    /// If not 0: `moves` are those that Rebalance has planned for this `drain_gid`. Moves to that group
-    /// are cancelled, and a running plan gives it no slots.
+    /// If not 0: `moves` are those that Rebalance has planned for this `drain_gid`. Moves to that
+    /// group are cancelled, and a running plan gives it no slots.
     #[prost(uint32, tag = "8")]
     pub drain_gid: u32,
 }

@@ -2415,7 +2415,7 @@ pub struct SlotActionCreate {
     /// cancelled.
     #[prost(uint32, tag = "6")]
     pub drained: u32,
-    /// The targets for which no eviction was foreseen, and so none was agreed to. The leader adds them.
+    /// The targets for which no eviction was foreseen, and so none agreed to. The leader adds them.
     #[prost(uint32, repeated, tag = "7")]
     pub must_fit: ::prost::alloc::vec::Vec<u32>,
 }

@@ -1,7 +1,7 @@
 //! Every pair of the table of operations: one is held open, and a later command runs beside it.
 //!
 //! Both must end, the ledger must be whole, and each command that has exited with 0 must be in
-//! effect when nothing runs any more. Only the later one may have changed the earlier one's subject.
+//! effect when nothing runs any more. Only the later one may change the earlier one's subject.
 
 mod commands;
 mod product;

@@ -14,7 +14,7 @@ use pb::command::Change;
 use pb::import_change::Step;
 use tokio::time::Instant;
 
-/// After this silence, a record is listed as interrupted. Its command may still renew and finish it.
+/// After this silence, a record is listed as interrupted. Its command may still finish it.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// How often the silences are checked.

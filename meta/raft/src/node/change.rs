@@ -47,7 +47,7 @@ pub enum ChangeError {
 /// The result of a proposal.
 pub(super) type Ended = Result<pb::Outcome, ChangeError>;
 
-/// A change on its way. It is on the heap, because a command has kilobytes. In an unoptimised build,
+/// A change on its way. It is on the heap, because a command has kilobytes. In a debug build,
 /// each caller would keep room for several on the stack, and so would each of its callers.
 pub type Pending<'a> = Pin<Box<dyn Future<Output = Ended> + Send + 'a>>;
 

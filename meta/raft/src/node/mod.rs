@@ -9,7 +9,8 @@
 //!
 //! [`machine`](self) makes the product's state a state machine, `thread` contains the loop,
 //! `standing` notices if it hangs, `change` makes changes and retries them, and `history` remembers
-//! who changed what. `jobs` runs the leader's [`Job`]s. [`refused`] maps its errors to gRPC statuses.
+//! who changed what. `jobs` runs the leader's [`Job`]s. [`refused`] maps its errors to gRPC
+//! statuses.
 
 mod change;
 mod history;

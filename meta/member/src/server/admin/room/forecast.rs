@@ -98,7 +98,7 @@ impl Moves {
         needed.zip(memory.room_bytes()).is_some_and(|(needed, room)| needed <= room)
     }
 
-    /// The groups for which no verdict foresees an eviction. A cache that is full evicts keys anyway.
+    /// The groups for which no verdict foresees an eviction. A full cache evicts keys anyway.
     /// Others than the targets count too, because an amended plan may send them slots.
     pub(super) fn must_fit(&self, answers: &Answers, verdicts: &[Capacity]) -> Vec<u32> {
         let is_foreseen = |group: u32| {
