@@ -49,7 +49,7 @@ fn spawn(product: &Product<'_>, name: &str, (line, subject, is_in_effect): Comma
 }
 
 fn promote(product: &Product<'_>, flags: &str) -> Command {
-    let replica = product.group(1).0.get(1).cloned().unwrap_or_default();
+    let replica = product.servers[1].address();
     let line = format!("group promote --gid 1 --addr {replica}{flags}");
     about(Subject::MasterOfGroup1, command(line, move |it| it.group(1).0[0] == replica))
 }
@@ -190,7 +190,9 @@ pub(super) fn hold(product: &mut Product<'_>, kind: Kind, wanted: Wanted) -> Che
         Kind::Restore => restore(product),
     };
     let earlier = spawn(product, "earlier-command", earlier);
-    product.await_kind(if kind == Kind::Plan { Kind::Move } else { kind })?;
+    // Nothing holds a failover for long, so it may be over before it is seen.
+    let is_over = || kind == Kind::Failover && (earlier.is_in_effect)(product);
+    product.await_kind(if kind == Kind::Plan { Kind::Move } else { kind }, is_over)?;
     match kind {
         Kind::Import => wait("the import has its keys", || product.has_keys("shared", "imported"))?,
         // These delete keys too. The sweep goes on after its pause.

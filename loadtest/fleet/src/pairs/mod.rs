@@ -97,7 +97,8 @@ fn check_failure(kind: Kind, wanted: Wanted, later: &Begun) -> Checked {
     let printed = later.process.printed();
     // No proxy serves while the owners of slots are in doubt.
     let is_excused = wanted == Wanted::Switchover || kind == Kind::Recovery;
-    match is_excused || may_be_refused && printed.contains(" is under way") {
+    let is_done_already = kind == Kind::Failover && printed.contains(" is already the master ");
+    match is_excused || is_done_already || may_be_refused && printed.contains(" is under way") {
         true => Ok(()),
         false => Err(Rule::OperationsEnd.broken(format!("`{}` fails: {printed}", later.line))),
     }

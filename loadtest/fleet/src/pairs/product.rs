@@ -138,11 +138,11 @@ impl<'a> Product<'a> {
         Some(running.map(|it| it["kind"].as_str().unwrap_or_default().to_owned()).collect())
     }
 
-    /// Waits until an operation of this kind is listed.
-    pub(super) fn await_kind(&self, kind: Kind) -> Checked {
+    /// Waits until an operation of this kind is listed, or over.
+    pub(super) fn await_kind(&self, kind: Kind, is_over: impl Fn() -> bool) -> Checked {
         let began = Instant::now();
         wait(&format!("a {} runs", kind.name()), || match self.running() {
-            Some(running) => running.iter().any(|it| it == kind.name()),
+            Some(running) => running.iter().any(|it| it == kind.name()) || is_over(),
             None => began.elapsed() > Duration::from_secs(3),
         })
     }
