@@ -57,7 +57,7 @@ pub enum ImportError {
     /// Two sources have the same key.
     #[error(
         "key '{key}' is in both {} and {}, so one would replace the other: delete it where it does \
-         not belong, and import again with --on-conflict replace",
+         not belong, and run it again with --on-conflict replace",
         sources[0],
         sources[1]
     )]
@@ -108,7 +108,7 @@ pub enum ImportError {
     },
     /// The comparison at the end has found differences.
     #[error(
-        "the target differs from the source in at least {}{}. Import again with --on-conflict \
+        "the target differs from the source in at least {}{}. Run it again with --on-conflict \
          replace",
         count(differences.count, "key"),
         because(cause.as_ref())
@@ -122,7 +122,7 @@ pub enum ImportError {
     /// The commands of a file may not have had their effect.
     #[error(
         "keys that the commands of the file have written may be missing or incomplete, because \
-         {0}. Import again with --on-conflict replace"
+         {0}. Run it again with --on-conflict replace"
     )]
     Unproven(String),
     /// A file cannot be used.

@@ -15,15 +15,22 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 /// How long `history` waits for the list of running operations.
 const LIST_MAX: Duration = Duration::from_secs(1);
 
+const NOT_LISTED: &str =
+    "note: the leader has not said what is running: see `codis-admin operation list`";
+
 impl Session {
     pub(super) async fn history(&mut self) -> Result<(), Failure> {
         let history = self.client.call(api::GetHistoryRequest::default(), Api::get_history).await?;
         self.output.answer("codis.admin.v1.History", &history, || output::history(&history))?;
+        if !self.output.is_for_people() {
+            return Ok(());
+        }
         // Any member has a history, but only a leader has the list.
-        if self.output.is_for_people()
-            && let Ok(Ok(listed)) = tokio::time::timeout(LIST_MAX, self.operations()).await
-            && let Some(text) = output::operations(&listed)
-        {
+        let running = match tokio::time::timeout(LIST_MAX, self.operations()).await {
+            Ok(Ok(listed)) => output::operations(&listed),
+            _ => Some(NOT_LISTED.to_owned()),
+        };
+        if let Some(text) = running {
             eprintln!("{text}");
         }
         Ok(())
