@@ -681,6 +681,11 @@ table! { (Severity, Effect, Remedy);
          replica-ignore-maxmemory yes"
         "组 {groups} 的 {servers} 作为从节点会自行淘汰键，故障转移会丢失这些键。\
          请设置 replica-ignore-maxmemory yes";
+    ReplicasTooSmall { groups, servers } Risk DataLoss ListGroups
+        "{servers} of group {groups} has more data than its maxmemory, so it would evict keys or refuse writes after \
+         a failover. Raise it to that of the master"
+        "组 {groups} 的 {servers} 数据量超过了其 maxmemory，故障转移后会淘汰键或拒绝写入。\
+         请将其调高到与主节点相同";
     TicksEvictable { groups } Note DataLoss None
         "group {groups} may evict the key by which the leader compares data. After restarts, older data may \
          replace newer data. Use a volatile-* policy or noeviction if that matters"

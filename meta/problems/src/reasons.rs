@@ -142,6 +142,11 @@ table! { ();
     SkippedCommands { server }
         "{server} lacks writes, because it could not run commands of its master: see its log, and sync it first"
         "{server} 未能执行主节点的部分命令，因而缺少写入：请查看其日志，并先同步它";
+    SuccessorTooSmall { server, group }
+        "{server} has more data than its maxmemory, so as the master it would evict keys or refuse writes: raise it, \
+         or run `codis-admin risk acknowledge --code ReplicasTooSmall --gid {group}`"
+        "{server} 的数据量超过了其 maxmemory，成为主节点后会淘汰键或拒绝写入：请调高该值，\
+         或运行 `codis-admin risk acknowledge --code ReplicasTooSmall --gid {group}`";
     CatchingUp { server } "{server} is catching up" "{server} 正在追赶";
     Behind { server, master, bytes }
         "{server} has not caught up with {master}: it was {bytes} bytes behind when last asked"

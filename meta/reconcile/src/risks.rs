@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_problems::{Problem, problem};
+use codis_problems::{Code, Problem, Severity, problem};
 use codis_proto::meta::v1 as pb;
 use codis_state::compatibility::Compatibility;
 use codis_state::recovery;
@@ -58,7 +58,7 @@ impl Setup<'_> {
 /// of groups and one of servers. A risk with causes needs at least one.
 struct Rule {
     applies: fn(&Setup<'_>) -> bool,
-    is_cause: Option<fn(&Observation) -> bool>,
+    is_cause: Option<fn(&Setup<'_>, &Observation) -> bool>,
     problem: fn(&str, &str) -> Problem,
 }
 
@@ -75,19 +75,22 @@ macro_rules! rule {
     };
 }
 
-const RULES: [Rule; 19] = [
+const RULES: [Rule; 20] = [
     rule!(MastersUnconfirmed, |it| it.is_unconfirmed),
     rule!(SentinelsUnknown, |it| it.has_replicas() && it.any(|seen| seen.sentinels > it.sentinels)),
     rule!(WriteAcksWithSentinels, |it| it.has_acks() && it.group.has_sentinels),
-    rule!(WriteAcksUnprotected, |it| it.has_acks(), |seen| {
+    rule!(WriteAcksUnprotected, |it| it.has_acks(), |_, seen| {
         seen.has(Finding::NoUsers) || seen.has(Finding::NoConfig)
     }),
     rule!(WriteAcksCountOutside, |it| {
         it.has_acks() && it.counts_outside && it.any(|seen| seen.has(Finding::OutsideReplicas))
     }),
-    rule!(ReplicasIndistinct, |it| it.has_acks(), |seen| seen.has(Finding::Indistinct)),
-    rule!(ReplicasEvict, |it| it.has_replicas(), |seen| {
+    rule!(ReplicasIndistinct, |it| it.has_acks(), |_, seen| seen.has(Finding::Indistinct)),
+    rule!(ReplicasEvict, |it| it.has_replicas(), |_, seen| {
         seen.settings.ignores_maxmemory == Some(false) && eviction(seen).is_some()
+    }),
+    rule!(ReplicasTooSmall, |it| it.has_replicas(), |it, seen| {
+        !seen.is_master() && it.any(|other| other.is_master() && seen.is_too_small_beside(other))
     }),
     rule!(GroupsWithoutSuccessor, |it| {
         let is_automatic = it.group.authority() != Authority::Operator;
@@ -113,8 +116,8 @@ const RULES: [Rule; 19] = [
         let has_file = |seen: &Observation| seen.info.process.config_file.is_some();
         it.has_replicas() && it.any(|seen| has_file(seen) && is_before(seen, (7, 0)))
     }),
-    rule!(RewritesForgotten, |it| it.has_replicas(), |seen| seen.has(Finding::SavesForgotten)),
-    rule!(ReplicasListedElsewhere, |_| true, |seen| seen.has(Finding::Translated)),
+    rule!(RewritesForgotten, |it| it.has_replicas(), |_, seen| seen.has(Finding::SavesForgotten)),
+    rule!(ReplicasListedElsewhere, |_| true, |_, seen| seen.has(Finding::Translated)),
 ];
 
 /// The policy of a server that evicts keys when it is full.
@@ -145,6 +148,12 @@ pub fn codes(group: u32) -> impl Iterator<Item = String> {
     let of_proxies = problem!(AdminPortsUnreached { proxies: "", addresses: "" });
     let of_product = of_settings.into_iter().chain([of_proxies]).filter(move |_| group == 0);
     RULES.iter().map(|rule| (rule.problem)("", "")).chain(of_product).map(|problem| problem.code)
+}
+
+/// Whether a planned promotion in this group is refused if its target would evict keys.
+pub(crate) fn must_fit_successor(state: &pb::State, group: u32) -> bool {
+    let code = problem!(ReplicasTooSmall { groups: "", servers: "" }).code;
+    Compatibility::of(state).guards_small_replicas() && !is_acknowledged(state, &code, group)
 }
 
 /// One problem for each risk that nobody has acknowledged. `of_proxies` is the one that follows
@@ -206,7 +215,8 @@ fn found(rule: &Rule, setups: &[Setup<'_>], state: &pb::State) -> Option<Problem
     let code = (rule.problem)("", "").code;
     let (mut groups, mut servers) = (Vec::new(), Vec::new());
     for setup in setups.iter().filter(|setup| (rule.applies)(setup)) {
-        let causes = setup.seen.iter().filter(|(_, seen)| rule.is_cause.is_some_and(|is| is(seen)));
+        let causes =
+            setup.seen.iter().filter(|(_, seen)| rule.is_cause.is_some_and(|is| is(setup, seen)));
         let causes: Vec<String> = causes.map(|(address, _)| (*address).to_owned()).collect();
         let has_it = rule.is_cause.is_none() || !causes.is_empty();
         if has_it && !is_acknowledged(state, &code, setup.group.id) {
@@ -220,6 +230,9 @@ fn found(rule: &Rule, setups: &[Setup<'_>], state: &pb::State) -> Option<Problem
     let gid = if let [only] = groups[..] { only } else { 0 };
     let mut problem = (rule.problem)(&codis_state::ranges(groups.clone()), &servers.join(", "));
     problem.subject.get_or_insert_default().gid = gid;
+    if Code::ReplicasTooSmall.is_of(&problem) && !Compatibility::of(state).guards_small_replicas() {
+        problem.set_severity(Severity::Note);
+    }
     (!groups.is_empty()).then_some(problem)
 }
 
@@ -240,7 +253,6 @@ pub fn of_move(server: &str, seen: &Observation) -> Vec<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use codis_problems::Code;
 
     /// A group with all slots, `write_acks`, and a server for each of these answers.
     fn product(acks: u32, answers: &[&str]) -> (pb::State, BTreeMap<String, Polled>) {
@@ -269,6 +281,7 @@ mod tests {
         let full = "maxmemory:9 maxmemory_policy:allkeys-lru";
         let (cache, kept) = (format!("{no_aof} {full}"), format!("{aof} {full}"));
         let evicts = "maxmemory:9 maxmemory_policy:volatile-lru slave-ignore-maxmemory:no";
+        let over = "role:slave maxmemory:9 used_memory:10";
         for (acks, answers, expected) in [
             (0, &[aof, aof][..], ""),
             (1, &[no_aof, aof, no_aof], ""),
@@ -279,10 +292,19 @@ mod tests {
             (0, &[&cache, &cache], ""),
             (0, &[&kept, &kept], "TicksEvictable"),
             (0, &[aof, evicts], "ReplicasEvict"),
+            (0, &["role:master maxmemory:0", over], "ReplicasTooSmall"),
+            (0, &["role:master maxmemory:10", over], "ReplicasTooSmall"),
+            (0, &["role:master maxmemory:9", over], ""),
+            (0, &["role:master maxmemory:0", "role:slave maxmemory:9 used_memory:9"], ""),
             (0, &["redis_version:6.2.9 config_file:/a", aof], "RewritesUnnoticed"),
             (0, &["redis_version:7.0.0 config_file:/a", "redis_version:6.2.9"], ""),
         ] {
             assert_eq!(listed(&product(acks, answers)), expected, "{acks} {answers:?}");
+        }
+        for (version, expected) in [(V5, Severity::Note), (codis_state::VERSION, Severity::Risk)] {
+            let (state, poll) = product(0, &["role:master", over]);
+            let found = open(&pb::State { version, ..state }, &poll, None);
+            assert_eq!(found[0].severity(), expected);
         }
         for (finding, version, expected) in [
             (Finding::NoConfig, V5, "WriteAcksUnprotected"),

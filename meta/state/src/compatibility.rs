@@ -175,6 +175,11 @@ rows! {
         "a move whose target has to evict keys unexpectedly, or cannot read them"
         "the target evicts keys; a move to an older release is accepted, and waits"
         "the move waits for `operation allow-eviction`; one to an older release is refused";
+    /// Whether a replica beyond its `maxmemory` is a warning, and is promoted only with consent.
+    guards_small_replicas: bool = false, since V6 true,
+        "a replica with more data than its `maxmemory`, if its master has a higher limit"
+        "it is a note in `status`, and can be promoted"
+        "it fails `status --check`, and its planned promotion is refused, until `risk acknowledge`";
 }
 
 /// The chart's hooks read the setting themselves, so this row has no value.

@@ -9,10 +9,6 @@
 //!
 //! A key's time to live is copied as the remaining time, so that no clocks are compared. Its idle
 //! time or frequency moves too ([`super::usage`]).
-//!
-//! Each step asks the source for some keys, the sizes of the next ones, and the next page of the
-//! scan. Meanwhile the targets receive the keys of the previous step. Both sides get their requests
-//! in the same order, so the newest copy of a key arrives last.
 
 mod batch;
 mod begin;
@@ -24,6 +20,8 @@ mod notifications;
 mod pace;
 mod pieces;
 mod snapshot;
+mod step;
+mod targets;
 mod times_to_live;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,33 +29,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use codis_replication::Command;
 use codis_state::version::V4;
-use futures_util::future::{OptionFuture, join, join_all, join3};
+use futures_util::future::{join, join_all};
 
-use super::big::{Mirror, Noted, known};
-use super::board::StepResult;
+use super::big::{Mirror, known};
 use super::destinations::Destinations;
 use super::exclusion::{Inside, Moment};
-use super::files::File;
 use super::filling::Filled;
 use super::follow::KeyFollower;
 use super::foreign_counts::ForeignCounts;
-use super::keys::{Keys, Measured, Named};
+use super::keys::{Keys, Named};
 use super::link::{CALL_MAX, Link};
 use super::memory::{Memory, Ranks};
-use super::plan::{GroupMaster, Placing, Plan, Rules};
-use super::touched::Touched;
+use super::plan::{Placing, Plan, Rules};
 use super::trouble::Trouble;
-use super::usage::Usage;
-use super::walk::{Page, SCAN_COUNT, Walk};
-use super::weigh::{size_requests, sizes};
+use super::walk::Walk;
 use super::{Member, Mover, Servers, indexes};
-use codis_client::{FollowError, Net, Request, Value, request};
-use eviction::Counters;
+use codis_client::{Net, request};
 use lane::Lane;
 use notifications::Expiries;
-use snapshot::{Part, Snapshot};
+use snapshot::Snapshot;
 
 pub(super) use pace::Throttle;
 
@@ -379,323 +370,9 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         each.collect::<Option<Vec<_>>>().ok_or(Trouble::Stale)
     }
 
-    /// Copies some keys, then pieces of large ones for the same length of time. Otherwise, keys
-    /// that are constantly written to could keep large ones waiting.
-    pub(super) async fn step(&mut self) -> Result<(), Trouble> {
-        // If a step fails, the keys that it has taken are lost.
-        self.is_broken = true;
-        let began = self.mover.net.now();
-        self.step_with_keys().await?;
-        let until = self.mover.net.now() * 2 - began;
-        self.copy_pieces(until).await?;
-        self.is_broken = false;
-        self.handle_flushes().await
-    }
-
-    /// Reads what the source has written, reads some keys, and writes those of the previous step.
-    async fn step_with_keys(&mut self) -> Result<(), Trouble> {
-        let _inside = self.inside()?;
-        if self.snapshot.is_some() && !begin::may_hold_fork(&self.rules) {
-            self.scan_instead("the move is being slowed down").await?;
-        }
-        self.expire_due().await?;
-        let idle = self.is_done();
-        self.read_written(if idle { IDLE } else { Duration::ZERO }).await?;
-        let began = self.mover.net.now();
-        let bytes_max = self.step_bytes();
-        let wanted = self.keys.take_measured(bytes_max);
-        self.open_lanes(wanted.iter().map(|one| self.destinations.of_named(&one.key)).collect())
-            .await?;
-        let (new, again) = match self.keys.measured.is_empty() {
-            true => self.keys.next(usize::try_from(self.rules.batch_keys).unwrap_or(usize::MAX)),
-            false => Default::default(),
-        };
-        let mut requests: Vec<(u32, Request)> =
-            Vec::with_capacity(wanted.len() * 3 + new.keys.len() + 1);
-        let with_usage = self.copies_usage();
-        for Measured { key: (database, key), .. } in &wanted {
-            requests.extend(with_usage.then(|| (*database, Usage::question(self.ranks, key))));
-            requests.push((*database, vec![b"PTTL".to_vec(), key.clone()]));
-            requests.push((*database, vec![b"DUMP".to_vec(), key.clone()]));
-        }
-        let measures = size_requests(self.source.abilities, &new);
-        let measured = measures.len();
-        requests.extend(measures);
-        let count = self.rules.scan_count(SCAN_COUNT);
-        let scan = (self.keys.found.len() < count).then(|| self.walk.question(count)).flatten();
-        let scans = scan.is_some();
-        requests.extend(scan);
-        let asks_time = self.snapshot.as_ref().is_some_and(|snapshot| snapshot.needs_clock(began));
-        if asks_time {
-            let database = requests.last().map_or(0, |(database, _)| *database);
-            requests.push((database, request(&["TIME"])));
-        }
-        let ends = self.left_out || self.snapshot.is_none();
-        let writes =
-            join_all(self.lanes.iter_mut().map(|(group, lane)| lane.send(began, *group, ends)));
-        let part = self.snapshot.as_mut();
-        let part = part.map(|snapshot| {
-            snapshot.fill(self.mover.net, &self.destinations, &self.rules, bytes_max)
-        });
-        let (answers, written, part) =
-            join3(self.source.ask(requests, STEP_MAX), writes, OptionFuture::from(part)).await;
-        for written in written {
-            self.take_written(written);
-        }
-        self.release_left_out();
-        let mut answers = answers?;
-        if asks_time && let (Some(snapshot), Some(time)) = (&mut self.snapshot, answers.pop()) {
-            snapshot.set_clock(&time, began);
-        }
-        let (copied, copied_bytes) = match part {
-            Some(part) => self.take_part(part).await?,
-            None => (0, 0),
-        };
-        let mut answers = answers.into_iter();
-        let bytes = copied_bytes + self.take_values(&wanted, with_usage, &mut answers)?;
-        let sizes = sizes(&self.source, answers.by_ref().take(measured).collect())?;
-        let sizes = sizes.into_iter().map(|size| size.unwrap_or(0));
-        let keys = new.keys.into_iter().enumerate().zip(sizes);
-        let measured = keys.map(|((place, key), size)| Measured {
-            key: (new.database, key),
-            size,
-            again: place < again,
-        });
-        let (large, small) = self.by_size(measured.collect());
-        self.keys.measured.extend(small);
-        if let Some(answer) = answers.next().filter(|_| scans) {
-            let Page { database, keys } = self.walk.answer(&self.source, answer)?;
-            let destinations = &self.destinations;
-            let keys = keys.into_iter().filter(|key| destinations.of(database, key) != 0);
-            let before = self.keys.found.len();
-            self.keys.found.extend(keys.map(|key| (database, key)));
-            self.found += (self.keys.found.len() - before) as u64;
-            self.mover.board.estimate(self.plan.source.group, self.walk.estimate(self.found));
-        }
-        self.begin_large(large).await?;
-        let now = self.mover.net.now();
-        let keys = wanted.len() as u64 + copied;
-        let step = StepResult { keys, bytes, took: now.saturating_sub(began) };
-        if let Some(each) = step.took.checked_div(u32::try_from(wanted.len()).unwrap_or(u32::MAX)) {
-            self.each_takes = each;
-        }
-        if wanted.iter().any(|key| key.size > self.rules.big_bytes) {
-            self.stall = step.took;
-        }
-        self.mover.board.step(self.plan.source.group, now, step, wanted.len());
-        Ok(())
-    }
-
-    /// Whether keys get their idle time or frequency. That costs a request per key, so a large
-    /// move does without it if no policy uses it, as a snapshot does.
-    fn copies_usage(&self) -> bool {
-        let mut ranks = self.lanes.values().map(|lane| lane.memory.ranks).chain([self.ranks]);
-        self.walk.total() < begin::KEYS_MIN || ranks.any(|ranks| ranks != Ranks::Not)
-    }
-
-    /// Gives the snapshot up.
-    async fn scan_instead(&mut self, why: &str) -> Result<(), Trouble> {
-        let address = &self.plan.source.address;
-        tracing::warn!(
-            "the snapshot of {address} has ended, so its keys are read one by one: {why}"
-        );
-        self.snapshot = None;
-        self.walk = Walk::begin(&mut self.source).await?;
-        Ok(())
-    }
-
-    /// Adds keys from the snapshot to the next writes. Returns their number, and the size of their
-    /// values. If it has failed, the keys are scanned instead.
-    async fn take_part(&mut self, part: Result<Part, FollowError>) -> Result<(u64, u64), Trouble> {
-        let mut part = match part {
-            Ok(part) => part,
-            Err(why) => return self.scan_instead(&why.to_string()).await.map(|()| (0, 0)),
-        };
-        // A target may have been given up while these keys arrived.
-        part.batches.retain(|(group, _), _| self.destinations.lead_to(*group));
-        let keys = part.batches.values().map(|batch| batch.keys.unsigned_abs()).sum();
-        let copied = (keys, part.bytes);
-        self.open_lanes(part.batches.keys().map(|(group, _)| *group).collect()).await?;
-        for ((group, _), batch) in part.batches {
-            if let Some(lane) = self.lanes.get_mut(&group) {
-                lane.batches.push(batch);
-            }
-        }
-        if let Some(expiries) = &mut self.expiries {
-            let now = self.mover.net.now();
-            part.expiring.into_iter().for_each(|(left_ms, key)| expiries.add(now, left_ms, key));
-        }
-        self.keys.found.extend(part.skipped);
-        self.keys.written.extend(part.written);
-        self.found += part.moving;
-        self.walk.pass(part.passed);
-        self.mover.board.estimate(self.plan.source.group, self.walk.estimate(self.found));
-        if part.is_last {
-            self.snapshot = None;
-        }
-        Ok(copied)
-    }
-
-    /// Handles the result of writing to a target. Returns whether the target can take more.
-    fn take_written(&mut self, written: Result<Vec<Named>, (u32, Trouble)>) -> bool {
-        match written {
-            // These keys were there already. Copied again, they replace the old value.
-            Ok(there) => self.keys.written.extend(there),
-            Err((group, trouble)) => {
-                self.block(group, trouble);
-                return false;
-            }
-        }
-        true
-    }
-
-    /// Records which keys the source has written to.
-    async fn read_written(&mut self, patience: Duration) -> Result<(), Trouble> {
-        let Self { keys, large, given_up, destinations, snapshot, flushed, .. } = self;
-        let (lost_track, has_new_functions) = (&mut self.lost_track, &mut self.has_new_functions);
-        let tell = |command: &Command<'_>, touched: Touched<'_>| match touched {
-            Touched::Everything => *lost_track = true,
-            _ if indexes::creates_one(command) && !destinations.whole_databases().is_empty() => {
-                *lost_track = true;
-            }
-            Touched::Database(database) => {
-                large.retain(|named, _| named.0 != database);
-                flushed.insert(database);
-            }
-            Touched::Functions => *has_new_functions = true,
-            Touched::Key(database, key) => {
-                if destinations.of(database, key) == 0 {
-                    return;
-                }
-                if let Some(snapshot) = snapshot {
-                    snapshot.note(database, key);
-                }
-                let named = (database, key.to_vec());
-                let mirror = large.get_mut(&named);
-                if mirror.is_none_or(|mirror| mirror.note(key, command) == Noted::Lost) {
-                    if large.remove(&named).is_some() {
-                        given_up.insert(named.clone());
-                    }
-                    keys.written.insert(named);
-                }
-            }
-        };
-        self.follower.read(patience, tell).await?;
-        if self.lost_track {
-            return Err(Trouble::Untracked(self.plan.source.address.clone()));
-        }
-        Ok(())
-    }
-
-    /// Copies function libraries to the targets, if they may have changed.
-    pub(super) async fn bring_functions(&mut self) -> Result<(), Trouble> {
-        if !std::mem::take(&mut self.has_new_functions) {
-            return Ok(());
-        }
-        for group in self.slots().into_values().collect::<BTreeSet<u32>>() {
-            let Some(place) = self.plan.targets.get(&group) else { continue };
-            let mut target = self.mover.open(place).await?;
-            self.mover.bring_functions(&mut self.source, &mut target, group).await?;
-        }
-        Ok(())
-    }
-
-    /// Turns the source's answers for `keys` into writes. Returns their size in bytes.
-    fn take_values(
-        &mut self,
-        keys: &[Measured],
-        with_usage: bool,
-        answers: &mut impl Iterator<Item = Value>,
-    ) -> Result<u64, Trouble> {
-        let mut bytes = 0;
-        for Measured { key: named, again, .. } in keys {
-            let (database, key) = named;
-            let usage = if with_usage { answers.next() } else { None };
-            let usage = usage.and_then(|answer| Usage::read(self.ranks, &answer));
-            let (left, value) = (answers.next(), answers.next());
-            let write = match (left, value) {
-                (_, Some(Value::Nil)) => None,
-                (Some(Value::Integer(left)), Some(Value::Bytes(value))) => {
-                    bytes += value.len() as u64;
-                    if let (Some(expiries), Ok(left_ms)) = (&mut self.expiries, left.try_into()) {
-                        expiries.add(self.mover.net.now(), left_ms, named.clone());
-                    }
-                    let left = time_to_live(left).to_string().into_bytes();
-                    Some(vec![b"RESTORE".to_vec(), key.clone(), left, value])
-                }
-                (Some(Value::Error(why)), _) | (_, Some(Value::Error(why))) => {
-                    return Err(self.source.refused("DUMP", &why));
-                }
-                _ => return Err(self.source.refused("DUMP", "the reply is not one of Redis")),
-            };
-            // A large key that has shrunk is copied as a whole, over its pieces.
-            let again = self.large.remove(named).is_some() || *again;
-            let group = self.destinations.of(*database, key);
-            if let Some(lane) = self.lanes.get_mut(&group) {
-                let old = again.then(|| vec![b"UNLINK".to_vec(), key.clone()]);
-                let usage = usage.filter(|_| lane.link.abilities.restores_usage);
-                let write = write.map(|mut restore| {
-                    restore.extend(usage.into_iter().flat_map(Usage::option));
-                    restore
-                });
-                lane.writes.extend(old.into_iter().chain(write).map(|write| (*database, write)));
-            }
-        }
-        Ok(bytes)
-    }
-
-    /// Opens connections to groups that receive their first keys.
-    async fn open_lanes(&mut self, groups: BTreeSet<u32>) -> Result<(), Trouble> {
-        for group in groups {
-            let place = self.plan.targets.get(&group);
-            let Some(place) = place.filter(|_| !self.lanes.contains_key(&group)) else { continue };
-            let file = self.mover.files.take()?;
-            match self.open_lane(place, file).await {
-                Ok(lane) => drop(self.lanes.insert(group, lane)),
-                Err(trouble @ (Trouble::Lost(_) | Trouble::Stale)) => return Err(trouble),
-                Err(trouble) => self.block(group, trouble),
-            }
-        }
-        Ok(())
-    }
-
-    async fn open_lane(
-        &self,
-        place: &'p GroupMaster,
-        file: File,
-    ) -> Result<Lane<'p, N::Connection>, Trouble> {
-        if self.destinations.are_of_change() {
-            self.mover.compare(self.plan, place).await?;
-        }
-        let mut link = self.mover.open(place).await?;
-        link.hurry(self.most);
-        if !self.destinations.are_of_change() {
-            self.mover.ensure_cleared((self.plan.source.group, place.group), &link.run_id)?;
-        }
-        let counters = Counters::of(&mut link).await?;
-        let (target, count) = ((place.address.as_str(), link.run_id.as_str()), counters.evicted);
-        self.mover.board.evicted(self.plan.source.group, target, count..count);
-        let slots = self.slots().into_iter().filter(|(_, target)| *target == place.group);
-        let counts = ForeignCounts::of_group(self.plan.source.group, slots.map(|(slot, _)| slot));
-        let mut lane = Lane::new(place, (link, file), counts, counters);
-        lane.must_fit = self.plan.must_fit.contains(&place.group);
-        if lane.must_fit {
-            lane.replica = Box::pin(self.smallest_replica(place.group)).await?;
-        }
-        Ok(lane)
-    }
-
     /// Whether it can continue: no step has failed, and no target was given up.
     pub(super) fn is_whole(&self) -> bool {
         !self.is_broken && self.destinations.are_whole()
-    }
-
-    /// Gives up a target.
-    fn block(&mut self, group: u32, why: Trouble) {
-        self.lanes.remove(&group);
-        self.destinations.give_up(group);
-        self.drop_left_out();
-        self.blocked.insert(group, why);
     }
 }
 

@@ -84,6 +84,12 @@ impl Memory {
         self.evicts == Evicts::Any || (self.evicts == Evicts::Expiring && self.has_expiring)
     }
 
+    /// Whether it has more than its `maxmemory`, as only a replica can for long.
+    #[must_use]
+    pub fn is_beyond_limit(&self) -> bool {
+        self.max_bytes.is_some() && self.used_bytes > self.max_bytes
+    }
+
     /// The same server if it must not make room.
     #[must_use]
     pub fn without_eviction(self) -> Self {

@@ -189,8 +189,12 @@ async fn preparing<M: Member, S: Masters>(
                 previous::cut_off_replicas(context, view).await;
             }
             attempt.has_previous = is_fenced && !view.cut_off;
-        } else if let Err(reason) = look_at_both(context, view, attempt).await {
-            return Ok(Some(reason));
+        } else {
+            let both = look_at_both(context, view, attempt).await;
+            let fit = both.and_then(|(master, target)| view.refuse_too_small(&master, &target));
+            if let Err(reason) = fit {
+                return Ok(Some(reason));
+            }
         }
         attempt.checked = true;
     }

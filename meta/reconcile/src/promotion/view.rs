@@ -7,6 +7,7 @@ use pb::promotion::Phase;
 
 use crate::failover::group::Group;
 use crate::fence::barriers;
+use crate::risks;
 use crate::server::recency::Recency;
 use crate::server::{Observation, is_incomplete};
 
@@ -34,6 +35,8 @@ pub(super) struct View {
     pub(super) cut_off: bool,
     /// The previous master of a failover is shutting down, and still answers.
     pub(super) shutdown: bool,
+    /// Nobody has accepted that the target evicts keys as the master.
+    must_fit: bool,
     /// The epoch of the whole state.
     pub(super) state_epoch: u64,
 }
@@ -63,6 +66,7 @@ impl View {
                 .map_or(Recency::Empty, |it| Recency::from_stored(it.tick, it.acks)),
             cut_off: promotion.failover.as_ref().is_some_and(|failover| failover.cut_off),
             shutdown: promotion.failover.as_ref().is_some_and(|failover| failover.shutdown),
+            must_fit: risks::must_fit_successor(state, id),
             state_epoch: state.epoch,
         })
     }
@@ -89,6 +93,19 @@ impl View {
             return Ok(());
         }
         Err(reason!(SkippedCommands { server: self.target }))
+    }
+
+    /// Refuses a target that could not keep the data of `master`. If that one is about to stop, a
+    /// failover would only lose more.
+    pub(super) fn refuse_too_small(
+        &self,
+        master: &Observation,
+        target: &Observation,
+    ) -> Result<(), Reason> {
+        match self.must_fit && !master.is_stopping() && target.is_too_small_beside(master) {
+            true => Err(reason!(SuccessorTooSmall { server: self.target, group: self.group })),
+            false => Ok(()),
+        }
     }
 
     /// The server whose last write the target waits for.

@@ -250,6 +250,15 @@ impl Observation {
         self.has_failing_aof() || stops && self.info.persistence.is_last_save_ok == Some(false)
     }
 
+    /// Whether it has more than its `maxmemory` allows a master, and `other` has a higher limit or
+    /// none. Replicas ignore the limit, and those of a full cache are always close to it.
+    #[must_use]
+    pub fn is_too_small_beside(&self, other: &Self) -> bool {
+        let (own, others) = (&self.info.memory, &other.info.memory);
+        let Some(limit) = own.limit_bytes() else { return false };
+        own.counted_bytes() > Some(limit) && others.limit_bytes().is_none_or(|it| it > limit)
+    }
+
     /// Whether it may keep its data on disk. One that does not tell its settings may.
     pub(crate) fn may_persist(&self) -> bool {
         self.info.persistence.has_aof != Some(false) || self.settings.saves() != Some(false)

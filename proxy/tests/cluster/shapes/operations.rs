@@ -204,6 +204,34 @@ fn a_queued_move_waits_for_a_replica_that_has_become_too_small() {
 }
 
 #[test]
+fn a_replica_that_becomes_too_small_during_a_copy_stops_the_move_and_is_not_promoted() {
+    let (cluster, servers) = created(1, 4);
+    let (admin, address) = (&cluster.admin, groups(&cluster.admin).swap_remove(1).1.swap_remove(1));
+    let replica = servers.iter().find(|it| it.address() == address).expect("it was started here");
+    let script = "for i = 1, 2000 do redis.call('SET', KEYS[1] .. i, string.rep('v', 4000)) end";
+    let tag = format!("{{{}}}", crate::bed::key_of(7));
+    assert!(cluster.proxies[0].client().call(&["EVAL", script, "1", &tag]).error().is_none());
+    admin.run(GENTLE);
+    admin.run("slots migrate --beg 7 --end 7 --gid 2 --confirm");
+    eventually("the copy has begun", || count(replica, 0, &format!("{tag}*")) > 0);
+    let small = ["CONFIG SET maxmemory 6mb", "CONFIG SET maxmemory-policy allkeys-lru"];
+    replica.client().pipeline(&small);
+    admin.run(FULL_SPEED);
+    let obstacle = format!("{address} would have to evict keys");
+    eventually("the move waits", || admin.run("operation list").contains(&obstacle));
+    assert_eq!(slots(admin), [512, 512]);
+
+    admin.run("operation allow-eviction --gid 2");
+    await_rest(admin);
+    assert_eq!(problem(admin, "ReplicasTooSmall")["arguments"]["servers"], address);
+    let promote = format!("group promote --gid 2 --addr {address}");
+    assert!(admin.refused(&promote).contains("has more data than its maxmemory"));
+    assert_eq!(count(replica, 0, &format!("{tag}*")), 2000);
+    admin.run("risk acknowledge --code ReplicasTooSmall --gid 2");
+    admin.run(&promote);
+}
+
+#[test]
 fn the_check_of_a_move_counts_the_keys_that_a_queued_rule_will_gather() {
     let (cluster, servers) = product(3);
     let (admin, target) = (&cluster.admin, master_of(&cluster, &servers, 3));

@@ -24,7 +24,7 @@ pub(super) fn next(world: &World<'_>, next: &mut Next) {
     }
 }
 
-/// The replica in step that most servers of the group could follow.
+/// The replica in step that holds the data, and that most servers of the group could follow.
 fn successor<'a>(world: &World<'_>, group: &'a pb::Group) -> Option<&'a pb::Server> {
     let answers = || members(group).filter_map(|it| Some((it, world.answer(&it.address)?)));
     let is_fit = |(server, seen): &(&pb::Server, &Observation)| {
@@ -34,6 +34,7 @@ fn successor<'a>(world: &World<'_>, group: &'a pb::Group) -> Option<&'a pb::Serv
             && !seen.is_stopping()
     };
     let too_old = |master| answers().filter(|(_, seen)| !can_follow(seen, master)).count();
-    let best = answers().filter(is_fit).min_by_key(|(_, seen)| too_old(seen));
+    let is_small = |seen: &Observation| answers().any(|(_, it)| seen.is_too_small_beside(it));
+    let best = answers().filter(is_fit).min_by_key(|(_, seen)| (is_small(seen), too_old(seen)));
     best.map(|(server, _)| server)
 }

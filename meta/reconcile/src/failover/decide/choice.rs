@@ -4,7 +4,7 @@
 //! |---|---|
 //! | 1 | A replica with the newest writes that someone else has promoted stays the master. |
 //! | 2 | Only [eligible](Candidate::eligible) replicas count. |
-//! | 3 | The most data wins. Ties: no flaw, the oldest release, the data center, the priority. |
+//! | 3 | The most data wins. Ties: no flaw, enough memory, the oldest release, zone, priority. |
 //! | 4 | A fitter replica takes the winner's place if it can copy the rest from it. |
 //! | 5 | Otherwise a winner with a [flaw](Candidate::sound) yields to the best one without. |
 //! | 6 | With `write_acks`, fewer than that many servers may have more data than the result. |
@@ -186,10 +186,13 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Whether it has no flaw, and how many servers of the group can read its snapshots.
-    fn fitness(&self, (one, seen): Entry<'_>) -> (bool, usize) {
+    /// Whether it has no flaw, whether its `maxmemory` holds the data, and how many servers of the
+    /// group can read its snapshots.
+    fn fitness(&self, (one, seen): Entry<'_>) -> (bool, bool, usize) {
+        let mut answers = self.candidates.iter().filter_map(Candidate::seen);
+        let fits = !answers.any(|other| seen.is_too_small_beside(other));
         let followers = self.releases.iter().filter(|replica| can_follow(replica, seen));
-        (one.sound().is_ok(), followers.count())
+        (one.sound().is_ok(), fits, followers.count())
     }
 
     /// Step 6: checks that `best` has every write that `write_acks` replicas have confirmed.

@@ -135,6 +135,16 @@ fn the_release_that_all_can_follow_is_chosen_if_it_can_get_the_last_writes() {
 }
 
 #[test]
+fn a_replica_that_would_evict_keys_is_chosen_only_if_no_other_can_get_its_writes() {
+    let full = "used_memory:10 maxmemory:9 repl_backlog_first_byte_offset:21";
+    let small = Candidate { datacenter: "here".to_owned(), ..at("small", 7, 50, full) };
+    for (offset, expected) in [(50, "large"), (20, "large"), (19, "small")] {
+        assert_eq!(chosen(&[small.clone(), at("large", 7, offset, "maxmemory:20")]), expected);
+    }
+    assert_eq!(chosen(&[at("equal", 7, 50, "used_memory:8 maxmemory:9"), small]), "small");
+}
+
+#[test]
 fn a_replica_whose_tick_was_evicted_is_judged_by_its_history() {
     let evicted = |address, offset| at(address, 0, offset, "db0:keys=9");
     let ticking = at("t", 7, 50, "db0:keys=9");

@@ -41,7 +41,8 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             self.save_bulk().await?;
             self.copy_bulk().await?;
         }
-        self.settle().await
+        self.settle().await?;
+        Box::pin(self.check_replicas()).await
     }
 
     /// Keeps up with the source until the targets have the present copies on disk. Otherwise a

@@ -10,14 +10,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use futures_util::future::join_all;
 
 use super::super::board::Board;
 use super::super::evidence::receipt;
 use super::super::keys::Named;
-use super::super::link::{CALL_MAX, Link, visit_replica};
+use super::super::link::{CALL_MAX, Link};
 use super::super::memory::{Evicts, Memory};
-use super::super::plan::replica_records;
 use super::super::trouble::Trouble;
 use super::super::{Member, Servers};
 use super::Copying;
@@ -169,24 +167,6 @@ impl<C: Connection> Lane<'_, C> {
 }
 
 impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
-    /// The replica of a group whose `maxmemory` leaves the least room, of those that answer.
-    pub(super) async fn smallest_replica(
-        &self,
-        group: u32,
-    ) -> Result<Option<(String, Memory)>, Trouble> {
-        let mover = self.mover;
-        let replicas = mover.member.read_stale(move |state| replica_records(state, group)).await?;
-        let ask = async |server: &pb::Server| {
-            let mut link = visit_replica(mover.net, server, mover.password).await.ok()?;
-            let memory = Memory::read(&link.info(&["memory", "keyspace"]).await.ok()?);
-            memory.max_bytes.map(|_| (server.address.clone(), memory))
-        };
-        // Clients may wait at a barrier, and a server that hangs must not hold them up.
-        let asked = replicas.iter().filter(|_| self.most == Duration::MAX);
-        let answers = join_all(asked.map(ask)).await.into_iter().flatten();
-        Ok(answers.min_by_key(|(_, memory)| memory.without_eviction().room_bytes()))
-    }
-
     /// Reports the keys that targets have evicted, from time to time. Gives up targets that have no
     /// room left, before their own clients get errors.
     pub(super) async fn watch_memory(&mut self) -> Result<(), Trouble> {

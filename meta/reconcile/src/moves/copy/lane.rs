@@ -37,6 +37,14 @@ const AHEAD_BYTES_MAX: usize = 4 << 20;
 /// a narrow link, and a time to live begins only when its key arrives.
 const LATE: Duration = Duration::from_millis(500);
 
+/// The trouble of a full server of a group.
+pub(super) fn no_room(server: &str, group: u32, can_evict: bool) -> Trouble {
+    Trouble::Full(match can_evict {
+        true => reason!(NoRoomWithoutEviction { server, group }),
+        false => reason!(NoRoom { server }),
+    })
+}
+
 /// See the module documentation.
 pub(super) struct Lane<'p, C> {
     pub(super) place: &'p GroupMaster,
@@ -150,10 +158,7 @@ impl<'p, C: Connection> Lane<'p, C> {
         let Some((_, server, can_evict)) = self.room().filter(|(room, ..)| *room < bytes) else {
             return Ok(());
         };
-        Err(Trouble::Full(match can_evict {
-            true => reason!(NoRoomWithoutEviction { server, group: self.place.group }),
-            false => reason!(NoRoom { server }),
-        }))
+        Err(no_room(server, self.place.group, can_evict))
     }
 
     /// The size of the pending writes.
