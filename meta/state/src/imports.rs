@@ -119,7 +119,9 @@ fn acknowledge(data: &mut pb::State, id: u64) -> Result<(), Refusal> {
         Refusal::new(Code::ImportUnknown, message)
     })?;
     Refusal::unless(data.imports[at].is_interrupted, Code::ImportUnderWay, || {
-        format!("the operation {id} is running: stop its command first")
+        format!(
+            "the operation {id} is running: stop its command, and wait until it is listed as interrupted"
+        )
     })?;
     data.imports.remove(at);
     Ok(())

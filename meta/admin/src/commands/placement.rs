@@ -330,7 +330,7 @@ impl Session {
             }
             true => self.changed("the rules are in effect", &changed),
             false => Err(Failure::Said(
-                "the rules have been changed again by someone else: see `codis-admin placement \
+                "another command has cancelled or changed the rules: see `codis-admin placement \
                  list`"
                     .to_owned(),
             )),

@@ -247,14 +247,19 @@ impl Operation {
             Kind::Switchover => (Code::Standby, "try again when it is over"),
             Kind::Backup if wanted == Wanted::Backup => (Code::LimitReached, "wait for its end"),
             Kind::Backup => (Code::BackupUnderWay, "wait for its end"),
-            Kind::Import | Kind::Restore => (Code::ImportUnderWay, "wait for its end, or stop it"),
+            Kind::Import | Kind::Restore => (
+                Code::ImportUnderWay,
+                "wait for its end, or stop it. One that was killed is listed as running for some seconds",
+            ),
         };
         let name = english(&self.name());
         let message = match self.phase {
             Phase::Interrupted => format!(
                 "{name} was interrupted: repeat it, or run `codis-admin operation acknowledge --id \
-                 {}`",
-                self.id()
+                 {}`{}",
+                self.id(),
+                // The command of a switchover runs at the other site.
+                if wanted == Wanted::Switchover { " at the site where it ran" } else { "" }
             ),
             _ => format!("{name} is under way: {advice}"),
         };

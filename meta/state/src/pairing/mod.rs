@@ -86,6 +86,8 @@ pub(crate) fn refuse_unless_primary(data: &pb::State, change: &Change) -> Result
         | Change::MasterRestarted(_) => true,
         _ => false,
     };
+    let writes_keys =
+        matches!(change, Change::ImportChange(it) if it.step() == pb::import_change::Step::Begin);
     let why = match phase(data) {
         Phase::Yielding => {
             let admit =
@@ -100,6 +102,9 @@ pub(crate) fn refuse_unless_primary(data: &pb::State, change: &Change) -> Result
             "this product is a standby, whose leader feeds every server and chooses the one for \
              reads: only `group add` and `group del` change its groups, and backups are made at \
              the primary"
+        }
+        Phase::Standby if writes_keys => {
+            "this product is a standby, and takes no writes: import or restore at its primary"
         }
         _ => return Ok(()),
     };

@@ -104,6 +104,14 @@ fn a_primary_that_has_yielded_follows_only_a_successor_with_all_its_writes() {
 }
 
 #[test]
+fn a_standby_refuses_imports_and_restores() {
+    for token in [1, 2] {
+        let begin = crate::changes::import(pb::import_change::Step::Begin, token, &[]);
+        assert!(standby().refused(pb::RefusalCode::Standby, begin).contains("at its primary"));
+    }
+}
+
+#[test]
 fn a_primary_stops_writing_only_for_a_later_promotion() {
     let mut cluster = primary();
     cluster.ok(heard(0, None));
