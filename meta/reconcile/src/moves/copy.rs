@@ -311,7 +311,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let Some(newest) = newest.filter(|newest| self.plan.holds_in(newest)) else {
             return Err(Trouble::Stale);
         };
-        self.rules = newest.rules.clone();
+        self.take_settings(&newest);
         if self.destinations.keep(&newest.moves) {
             self.drop_left_out();
         }
@@ -334,10 +334,18 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             .and_then(|newest| newest.sources.into_iter().find(|plan| plan.source.group == source));
         match newest.filter(|newest| self.plan.holds_in(newest)) {
             Some(newest) => {
-                self.rules = newest.rules;
+                self.take_settings(&newest);
                 Ok(())
             }
             None => Err(Trouble::Stale),
+        }
+    }
+
+    /// Takes the present settings, and the consent to evict that was given meanwhile.
+    fn take_settings(&mut self, newest: &Plan) {
+        self.rules = newest.rules.clone();
+        for (_, lane) in self.lanes.iter_mut().filter(|(id, _)| !newest.must_fit.contains(id)) {
+            (lane.must_fit, lane.replica) = (false, None);
         }
     }
 

@@ -80,7 +80,7 @@ fn still_changes(placing: &Placing) -> impl Fn(&pb::State) -> bool + Clone + Sen
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// Puts the pending rules into force.
     pub(super) async fn place(&self) -> Result<(), Lost> {
-        let mut backoffs = Backoffs::new(BACKOFF);
+        let (mut backoffs, mut full) = (Backoffs::new(BACKOFF), None);
         loop {
             let (applied, moment) = (self.member.applied(), self.exclusion.moment());
             let Some(placing) = self.member.read_linearizable(Placing::of).await? else {
@@ -103,7 +103,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 self.member.applied_beyond(applied, next.max(PAUSE)).await;
                 continue;
             }
-            let tried = self.try_to_place(&placing, &moment).await;
+            let tried = self.try_to_place(&placing, &moment, full.take()).await;
             placing.sources.iter().for_each(|plan| self.board.leave(plan.source.group));
             match tried {
                 Ok(()) => backoffs.reset(&()),
@@ -112,6 +112,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 Err(trouble) => {
                     backoffs.failed((), self.net.now());
                     self.note_placing(&Reason::from(&trouble)).await?;
+                    full = trouble.is_full().then(|| Reason::from(&trouble));
                     if trouble.is_full()
                         && let Some(newest) = self.member.read_linearizable(Placing::of).await?
                     {
@@ -123,7 +124,13 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         }
     }
 
-    async fn try_to_place(&self, placing: &Placing, moment: &Moment) -> Result<(), Trouble> {
+    /// `full` says which server had no room in the last attempt. It stays on show during this one.
+    async fn try_to_place(
+        &self,
+        placing: &Placing,
+        moment: &Moment,
+        full: Option<Reason>,
+    ) -> Result<(), Trouble> {
         self.clear_destinations(placing, moment).await?;
         if !placing.copying && self.guard_copies(None).await? {
             self.clear_destinations(placing, moment).await?;
@@ -138,6 +145,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             || !holds().await?
         {
             return Err(Trouble::Stale);
+        }
+        if let Some(reason) = &full {
+            self.note_placing(reason).await?;
         }
         let mut copies: Vec<Copying<'_, '_, M, S, N>> = Vec::new();
         let stop = Arc::new(AtomicBool::new(false));

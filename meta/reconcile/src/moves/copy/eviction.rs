@@ -185,7 +185,8 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         }
         for group in due {
             let Some(lane) = self.lanes.get_mut(&group) else { continue };
-            let is_filling = lane.window.unmeasured >= lane.measure_every();
+            // Each measurement starts the count again, so a slow copy never has more than a little.
+            let is_filling = lane.window.unmeasured > 0;
             // Reading the marks keeps them from being evicted as idle.
             let marks = if is_time { lane.foreign_counts.ask_marks() } else { Vec::new() };
             let counted = match lane.link.ask(marks, CALL_MAX).await {

@@ -66,7 +66,13 @@ impl<'p, M: Member, S: Servers, N: Net> Copying<'p, '_, M, S, N> {
         let replicas = mover.member.read_stale(move |state| replica_records(state, group)).await?;
         let ask = async |server: &pb::Server| {
             let mut link = visit_replica(mover.net, server, mover.password).await.ok()?;
-            let memory = Memory::read(&link.info(&["memory", "keyspace"]).await.ok()?);
+            let info = link.info(&["memory", "keyspace", "replication"]).await.ok()?;
+            let mut memory = Memory::read(&info);
+            if info.replication.is_syncing == Some(true) {
+                // It may hold its old data and a part of the snapshot.
+                memory.used_bytes =
+                    self.lanes.get(&group).map_or(memory, |it| it.memory).used_bytes;
+            }
             memory.max_bytes.map(|_| (server.address.clone(), memory))
         };
         // Clients may wait at a barrier, and a server that hangs must not hold them up.
@@ -76,8 +82,8 @@ impl<'p, M: Member, S: Servers, N: Net> Copying<'p, '_, M, S, N> {
             .min_by_key(|(_, it)| (it.without_eviction().room_bytes(), !it.is_beyond_limit())))
     }
 
-    /// Gives up the targets with a replica that could not keep the copies as a master. Its limit may
-    /// have been lowered since the copy began, or it did not answer then.
+    /// Gives up the targets with a replica that could not keep the copies as a master. Its limit
+    /// may have been lowered since the copy began, or it did not answer then.
     pub(super) async fn check_replicas(&mut self) -> Result<(), Trouble> {
         let is_due =
             |lane: &Lane<'_, _>| lane.must_fit && lane.foreign_counts.counts().next().is_some();
