@@ -87,7 +87,7 @@ const RULES: [Rule; 20] = [
     }),
     rule!(ReplicasIndistinct, |it| it.has_acks(), |_, seen| seen.has(Finding::Indistinct)),
     rule!(ReplicasEvict, |it| it.has_replicas(), |_, seen| {
-        seen.settings.ignores_maxmemory == Some(false) && eviction(seen).is_some()
+        seen.settings.ignores_maxmemory == Some(false) && seen.eviction().is_some()
     }),
     rule!(ReplicasTooSmall, |it| it.has_replicas(), |it, seen| {
         !seen.is_master() && it.any(|other| other.is_master() && seen.is_too_small_beside(other))
@@ -109,7 +109,7 @@ const RULES: [Rule; 20] = [
     rule!(WriteAcksNotOnDisk, |it| it.has_acks() && it.all(0, |seen| !seen.has_aof())),
     rule!(TicksEvictable, |it| {
         let evicts_all =
-            |seen: &Observation| eviction(seen).is_some_and(|it| it.starts_with("allkeys"));
+            |seen: &Observation| seen.eviction().is_some_and(|it| it.starts_with("allkeys"));
         it.has_replicas() && !it.is_cache && it.any(evicts_all)
     }),
     rule!(RewritesUnnoticed, |it| {
@@ -119,12 +119,6 @@ const RULES: [Rule; 20] = [
     rule!(RewritesForgotten, |it| it.has_replicas(), |_, seen| seen.has(Finding::SavesForgotten)),
     rule!(ReplicasListedElsewhere, |_| true, |_, seen| seen.has(Finding::Translated)),
 ];
-
-/// The policy of a server that evicts keys when it is full.
-fn eviction(seen: &Observation) -> Option<&str> {
-    let memory = &seen.info.memory;
-    memory.limit_bytes().and(memory.policy.as_deref()).filter(|policy| *policy != "noeviction")
-}
 
 fn is_before(seen: &Observation, release: (u32, u32)) -> bool {
     seen.version().and_then(versions::release).is_some_and(|own| own < release)
@@ -151,7 +145,8 @@ pub fn codes(group: u32) -> impl Iterator<Item = String> {
 }
 
 /// Whether a planned promotion in this group is refused if its target would evict keys.
-pub(crate) fn must_fit_successor(state: &pb::State, group: u32) -> bool {
+#[must_use]
+pub fn must_fit_successor(state: &pb::State, group: u32) -> bool {
     let code = problem!(ReplicasTooSmall { groups: "", servers: "" }).code;
     Compatibility::of(state).guards_small_replicas() && !is_acknowledged(state, &code, group)
 }

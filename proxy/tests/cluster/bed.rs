@@ -197,7 +197,7 @@ pub fn key_of(wanted: u32) -> String {
 
 /// A field in the INFO reply of a server.
 pub fn info(redis: &Redis, field: &str) -> String {
-    let text = redis.client().run("INFO replication").text();
+    let text = redis.client().run("INFO").text();
     let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
     value.unwrap_or_default().trim().to_owned()
 }

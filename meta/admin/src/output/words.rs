@@ -176,7 +176,14 @@ pub(crate) fn at_stake(group: Option<&api::Group>, addr: &str) -> String {
             target.keys
         ),
     };
-    format!("this makes {addr} the master. {lacks}")
+    let limit = target.max_memory_bytes;
+    let is_small = (1..target.used_memory_bytes).contains(&limit)
+        && master.map(facts).is_none_or(|it| !(1..=limit).contains(&it.max_memory_bytes));
+    let evicts = match is_small {
+        true => ". But it uses more than its maxmemory, so it will evict keys or refuse writes",
+        false => "",
+    };
+    format!("this makes {addr} the master. {lacks}{evicts}")
 }
 
 #[cfg(test)]
@@ -239,6 +246,15 @@ mod tests {
             let said = at_stake(Some(&group), "b:1");
             assert!(said.contains(words), "{said}");
             assert!(at_stake(Some(&group), "a:1").starts_with("a:1 is the master already"));
+        }
+        for (of_master, warns) in [(0, true), (20, true), (9, false)] {
+            let mut servers = vec![server("a:1", "master"), server("b:1", "slave")];
+            for (server, limit) in servers.iter_mut().zip([of_master, 9]) {
+                let facts = server.facts.get_or_insert_default();
+                (facts.used_memory_bytes, facts.max_memory_bytes) = (10, limit);
+            }
+            let said = at_stake(Some(&api::Group { servers, ..api::Group::default() }), "b:1");
+            assert_eq!(said.contains("it will evict keys"), warns, "{said}");
         }
     }
 

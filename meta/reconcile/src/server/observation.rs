@@ -250,12 +250,19 @@ impl Observation {
         self.has_failing_aof() || stops && self.info.persistence.is_last_save_ok == Some(false)
     }
 
+    /// Its policy, if it evicts keys when it is full.
+    pub(crate) fn eviction(&self) -> Option<&str> {
+        let memory = &self.info.memory;
+        memory.limit_bytes().and(memory.policy.as_deref()).filter(|policy| *policy != "noeviction")
+    }
+
     /// Whether it has more than its `maxmemory` allows a master, and `other` has a higher limit or
     /// none. Replicas ignore the limit, and those of a full cache are always close to it.
     #[must_use]
     pub fn is_too_small_beside(&self, other: &Self) -> bool {
         let (own, others) = (&self.info.memory, &other.info.memory);
-        let Some(limit) = own.limit_bytes() else { return false };
+        // One that loads a snapshot may hold its old data too.
+        let Some(limit) = own.limit_bytes().filter(|_| !self.is_copying()) else { return false };
         own.counted_bytes() > Some(limit) && others.limit_bytes().is_none_or(|it| it > limit)
     }
 

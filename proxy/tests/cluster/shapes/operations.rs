@@ -232,6 +232,33 @@ fn a_replica_that_becomes_too_small_during_a_copy_stops_the_move_and_is_not_prom
 }
 
 #[test]
+fn a_slow_copy_of_compressible_keys_stops_at_the_limit_and_keeps_saying_so() {
+    let (cluster, servers) = product(2);
+    let (admin, target) = (&cluster.admin, master_of(&cluster, &servers, 2));
+    let mut client = cluster.proxies[0].client();
+    for number in 0..60 {
+        // It takes about 1 KB on the wire.
+        client.call(&["SET", &format!("jobs:{number}"), &"v".repeat(100_000)]);
+    }
+    let own = count(target, 0, "jobs:*");
+    admin.run("config set migration_async_numkeys=1 migration_interval=200ms");
+    admin.run("slots pause");
+    let tag = crate::bed::key_of(1000);
+    admin.run(&format!("placement add --keys jobs:* --tag {tag} --confirm --detach"));
+    let used: u64 = crate::bed::info(target, "used_memory").parse().expect("it is a number");
+    let limit = format!("CONFIG SET maxmemory {}", used + 1_500_000);
+    target.client().pipeline(&[&limit, "CONFIG SET maxmemory-policy allkeys-lru"]);
+    admin.run("slots resume");
+    let waits = || admin.run("operation list").contains("would have to evict keys");
+    eventually("the change waits", waits);
+    eventually("the copies are removed", || count(target, 0, "jobs:*") == own);
+    eventually("it tries again", || count(target, 0, "jobs:*") > own);
+    assert_eq!(crate::bed::info(target, "evicted_keys"), "0");
+    assert!(waits());
+    assert_filled(&cluster);
+}
+
+#[test]
 fn the_check_of_a_move_counts_the_keys_that_a_queued_rule_will_gather() {
     let (cluster, servers) = product(3);
     let (admin, target) = (&cluster.admin, master_of(&cluster, &servers, 3));

@@ -34,7 +34,7 @@ fn successor<'a>(world: &World<'_>, group: &'a pb::Group) -> Option<&'a pb::Serv
             && !seen.is_stopping()
     };
     let too_old = |master| answers().filter(|(_, seen)| !can_follow(seen, master)).count();
-    let is_small = |seen: &Observation| answers().any(|(_, it)| seen.is_too_small_beside(it));
+    let is_small = |seen: &Observation| world.is_too_small(group, seen);
     let best = answers().filter(is_fit).min_by_key(|(_, seen)| (is_small(seen), too_old(seen)));
     best.map(|(server, _)| server)
 }

@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_problems::{Code, Problem, Subject, problem};
+use codis_problems::{Code, Problem, Subject, problem, reason};
 use codis_proto::meta::v1 as pb;
+use codis_reconcile::risks::must_fit_successor;
 use codis_reconcile::{Observation, can_restore};
 use codis_state::compatibility::Compatibility;
 use codis_state::goal::{destination, leave_of};
@@ -259,11 +260,19 @@ fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next)
     if order(master).is_some() {
         let failure = Some(&group.promotion_failure).filter(|reason| !reason.is_empty());
         next.problems.extend(failure.map(|reason| problem!(StepRefused { reason })));
+        let is_small = |it: &pb::Server| {
+            world.answer(&it.address).is_some_and(|seen| world.is_too_small(group, seen))
+        };
         let rank = |it: &&pb::Server| {
             let is_willing = world.answer(&it.address).is_some_and(Observation::may_be_master);
-            (!goal.masters.contains(&it.address), !is_willing)
+            (!goal.masters.contains(&it.address), !is_willing, is_small(it))
         };
         match staying.min_by_key(rank).filter(|_| behind.is_none()) {
+            // Each attempt would hold the clients up.
+            Some(it) if is_small(it) && must_fit_successor(world.data, group.id) => {
+                let reason = reason!(SuccessorTooSmall { server: it.address, group: group.id });
+                next.problems.push(problem!(StepRefused { reason }));
+            }
             Some(successor) => next.promote(group, successor),
             None => next.problems.push(problem!(AwaitsMaster { group: group.id })),
         }

@@ -149,6 +149,11 @@ impl<'a> World<'a> {
         (group.promotion.is_none() && polled.last.is_master()).then_some(&polled.last)
     }
 
+    /// Whether a replica has more data than its `maxmemory`, and its master has a higher limit.
+    pub(super) fn is_too_small(&self, group: &pb::Group, replica: &Observation) -> bool {
+        self.master(group).is_some_and(|master| replica.is_too_small_beside(master))
+    }
+
     /// Whether a replica follows its group's master closely.
     pub(super) fn is_in_step(&self, group: &pb::Group, replica: &pb::Server) -> bool {
         let is_settled = replica.in_step && replica.sync.is_none() && replica.deposed.is_none();

@@ -4,10 +4,12 @@
 //! |---|---|
 //! | 1 | A replica with the newest writes that someone else has promoted stays the master. |
 //! | 2 | Only [eligible](Candidate::eligible) replicas count. |
-//! | 3 | The most data wins. Ties: no flaw, enough memory, the oldest release, zone, priority. |
+//! | 3 | The most data wins. Ties: no flaw, the oldest release, the data center, the priority. |
 //! | 4 | A fitter replica takes the winner's place if it can copy the rest from it. |
 //! | 5 | Otherwise a winner with a [flaw](Candidate::sound) yields to the best one without. |
 //! | 6 | With `write_acks`, fewer than that many servers may have more data than the result. |
+//!
+//! Replicas that are too small for the data are left out, if the result then has no loss to list.
 
 use std::cmp::{Ordering, Reverse};
 use std::time::Duration;
@@ -60,8 +62,26 @@ impl<'a> Election<'a> {
         if self.group.after.is_zero() {
             return Err(Obstacle::Manual);
         }
-        let (successor, data) = self.select(&self.eligible()).ok_or_else(|| self.why_none())?;
+        let (successor, data) = self.select_with_room().ok_or_else(|| self.why_none())?;
         self.has_confirmed(data).map(|()| successor)
+    }
+
+    /// Steps 2 to 5, if possible without the replicas that are too small.
+    fn select_with_room(&self) -> Option<(Successor, &'a Observation)> {
+        let eligible = self.eligible();
+        let large = Vec::from_iter(eligible.iter().copied().filter(|it| !self.is_too_small(it.1)));
+        self.select(&large)
+            .filter(|(successor, data)| {
+                successor.loss.is_none() && self.has_confirmed(data).is_ok()
+            })
+            .or_else(|| self.select(&eligible))
+    }
+
+    /// A leader that has never seen the master compares the replicas with each other.
+    fn is_too_small(&self, seen: &Observation) -> bool {
+        let knows_master = self.releases.iter().any(|it| it.is_master());
+        let mut others = self.releases.iter().filter(|it| it.is_master() || !knows_master);
+        others.any(|other| seen.is_too_small_beside(other))
     }
 
     fn eligible(&self) -> Vec<Entry<'a>> {
@@ -93,7 +113,7 @@ impl<'a> Election<'a> {
     /// The successor of a master that still answers, once it has all writes of that master. Step 6
     /// is not needed, because no other replica can have more.
     pub(crate) fn choose_complete(&self, master: &Observation) -> Option<Successor> {
-        let (successor, data) = self.select(&self.eligible())?;
+        let (successor, data) = self.select_with_room()?;
         // A replica that would need a donor is still catching up with the master.
         let has_all = data.has_all_of(master) && successor.donor.is_none();
         let has_skipped = successor.loss.is_some_and(|loss| loss.skipped);
@@ -168,6 +188,9 @@ impl<'a> Election<'a> {
     ) -> Option<Entry<'a>> {
         // A winner that is a master already has failed as a donor before.
         let may_donate = self.group.version >= V3 && !winner.1.is_master();
+        // A donor is a master for a moment, and its heir would copy the evictions.
+        let may_donate =
+            may_donate && !(self.is_too_small(winner.1) && winner.1.eviction().is_some());
         let heirs = others.filter(|one| {
             let is_fitter = one.0.sound().is_ok() && self.fitness(*one) > self.fitness(winner);
             may_donate && is_fitter && can_resume(one.1, winner.1)
@@ -186,13 +209,10 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Whether it has no flaw, whether its `maxmemory` holds the data, and how many servers of the
-    /// group can read its snapshots.
-    fn fitness(&self, (one, seen): Entry<'_>) -> (bool, bool, usize) {
-        let mut answers = self.candidates.iter().filter_map(Candidate::seen);
-        let fits = !answers.any(|other| seen.is_too_small_beside(other));
+    /// Whether it has no flaw, and how many servers of the group can read its snapshots.
+    fn fitness(&self, (one, seen): Entry<'_>) -> (bool, usize) {
         let followers = self.releases.iter().filter(|replica| can_follow(replica, seen));
-        (one.sound().is_ok(), fits, followers.count())
+        (one.sound().is_ok(), followers.count())
     }
 
     /// Step 6: checks that `best` has every write that `write_acks` replicas have confirmed.

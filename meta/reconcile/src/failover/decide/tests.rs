@@ -135,13 +135,21 @@ fn the_release_that_all_can_follow_is_chosen_if_it_can_get_the_last_writes() {
 }
 
 #[test]
-fn a_replica_that_would_evict_keys_is_chosen_only_if_no_other_can_get_its_writes() {
-    let full = "used_memory:10 maxmemory:9 repl_backlog_first_byte_offset:21";
+fn a_replica_that_would_evict_keys_is_the_last_resort_and_no_donor() {
+    let full = "used_memory:10 maxmemory:9 maxmemory_policy:allkeys-lru \
+                repl_backlog_first_byte_offset:21";
     let small = Candidate { datacenter: "here".to_owned(), ..at("small", 7, 50, full) };
-    for (offset, expected) in [(50, "large"), (20, "large"), (19, "small")] {
-        assert_eq!(chosen(&[small.clone(), at("large", 7, offset, "maxmemory:20")]), expected);
+    for (acks, offset, expected) in
+        [(0, 50, "large"), (0, 30, "large"), (1, 50, "large"), (1, 30, "small")]
+    {
+        let large = at("large", 7, offset, "maxmemory:20");
+        let successor = choose(&[small.clone(), large], acks, 7).expect("both are eligible");
+        assert_eq!((&*successor.address, successor.donor), (expected, None), "{acks} {offset}");
     }
     assert_eq!(chosen(&[at("equal", 7, 50, "used_memory:8 maxmemory:9"), small]), "small");
+    let never = at("never", 7, 50, &format!("{full} slave_priority:0"));
+    let waits = choose(&[never, at("large", 7, 30, "")], 1, 7);
+    assert!(matches!(waits, Err(Obstacle::Confirmed(_))), "{waits:?}");
 }
 
 #[test]

@@ -164,6 +164,38 @@ fn a_zone_that_differs_only_in_letter_case_is_refused_unless_a_server_has_it() {
 }
 
 #[test]
+fn a_leaving_master_is_not_succeeded_by_a_replica_that_is_too_small() {
+    let next = |limits: [u64; 2]| {
+        let Product { mut data, mut facts, looks } = Product::new(1, 0);
+        let servers = &mut data.groups.get_mut(&1).expect("it was made").servers;
+        servers.truncate(1);
+        for (address, limit) in ["a:1", "b:1"].into_iter().zip(limits) {
+            servers.push(pb::Server {
+                address: address.into(),
+                in_step: true,
+                ..Default::default()
+            });
+            let info =
+                format!("role:slave\nmaster_link_status:up\nused_memory:50\nmaxmemory:{limit}");
+            facts.insert(address.into(), Observation::of_info(&info).into());
+        }
+        let leaves = vec![pb::goal::Leave { address: "m1:1".into(), ..Default::default() }];
+        let (goal, none) = (pb::Goal { leaves, ..Default::default() }, &BTreeSet::new());
+        let (data, facts, looks, machines) = (&data, &facts, &looks, &Machines::default());
+        let world = World { data, facts, looks, machines, shunned: none, unix_ms: 0 };
+        let next = super::steps::next(&world, &goal, &mut SyncBudget::of(&world));
+        let promoted = next.steps.into_iter().find_map(|step| match step {
+            Step::Change(pb::command::Change::GroupPromoteBegin(begin)) => Some(begin.target),
+            _ => None,
+        });
+        promoted.ok_or_else(|| codis_problems::texts(&next.problems).concat())
+    };
+    assert_eq!(next([60, 100]).as_deref(), Ok("a:1"));
+    assert_eq!(next([40, 100]).as_deref(), Ok("b:1"));
+    assert!(next([40, 40]).is_err_and(|why| why.contains("more data than its maxmemory")));
+}
+
+#[test]
 fn a_spare_that_has_got_keys_is_neither_used_nor_emptied() {
     let mut product = Product::new(1, 1);
     let mut spare = facts("7.0.15", 100);
