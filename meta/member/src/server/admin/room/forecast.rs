@@ -95,7 +95,7 @@ impl Moves {
     fn is_ample(&self, answers: &Answers, target: &Target, memory: &Memory) -> bool {
         let used = |source: &u32| self.of_master(answers, *source).ok()?.used_bytes;
         let needed: Option<u64> = target.coming.keys().map(used).sum();
-        needed.zip(memory.room_bytes()).is_some_and(|(needed, room)| needed <= room)
+        needed.zip(room_of(memory, self.is_strict)).is_some_and(|(needed, room)| needed <= room)
     }
 
     /// The groups for which no verdict foresees an eviction. A full cache evicts keys anyway.
@@ -155,7 +155,7 @@ impl Moves {
                 memory.max_bytes.is_none() && self.is_ample(answers, target, memory)
             });
             let judged = need.clone().and_then(|(needed, expiring)| {
-                verdict((group, server), &memory?, needed, expiring)
+                verdict((group, server), &memory?, (needed, expiring), self.is_strict)
             });
             let unknown =
                 |reason: String| Capacity::Warning(problem!(RoomUnknown { group, server, reason }));
@@ -246,14 +246,19 @@ fn overfilled_machines<'a>(
     })
 }
 
+/// The room of a server. A strict move stops before a cache is full, unless evictions are foreseen.
+fn room_of(memory: &Memory, is_strict: bool) -> Option<u64> {
+    if is_strict { memory.without_eviction().room_bytes() } else { memory.room_bytes() }
+}
+
 fn verdict(
     (group, server): (u32, &str),
     memory: &Memory,
-    needed: u64,
-    expiring: bool,
+    (needed, expiring): (u64, bool),
+    is_strict: bool,
 ) -> Result<Capacity, String> {
     let memory = Memory { has_expiring: memory.has_expiring || expiring, ..*memory };
-    let room = memory.room_bytes().ok_or("it does not report its memory in INFO")?;
+    let room = room_of(&memory, is_strict).ok_or("it does not report its memory in INFO")?;
     let (fits, needed, room) = (needed <= room, bytes(needed), bytes(room));
     Ok(if fits {
         Capacity::Fits(problem!(RoomEnough { group, server, needed, room }))
@@ -273,11 +278,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn what_fits_is_what_the_copy_lets_a_cache_take() {
+        let (max_bytes, used_bytes) = (Some(1000), Some(250));
+        let memory = Memory { max_bytes, used_bytes, evicts: Evicts::Any, ..Memory::default() };
+        let fits = |needed, is_strict| {
+            matches!(
+                verdict((2, "b:1"), &memory, (needed, false), is_strict),
+                Ok(Capacity::Fits(_))
+            )
+        };
+        assert_eq!((fits(500, true), fits(501, true), fits(750, false)), (true, false, true));
+    }
+
+    #[test]
     fn only_a_target_that_cannot_evict_enough_is_refused() {
         let of = |evicts, needed, expiring| {
             let (max_bytes, used_bytes) = (Some(1000), Some(250));
             let memory = Memory { max_bytes, used_bytes, evicts, ..Memory::default() };
-            verdict((2, "b:1"), &memory, needed, expiring).expect("its memory is known")
+            verdict((2, "b:1"), &memory, (needed, expiring), false).expect("its memory is known")
         };
         let fits = "group 2 (b:1) gets about 500 B, and has room for 500 B";
         assert!(matches!(of(Evicts::Nothing, 500, true), Capacity::Fits(it) if it.text == fits));
@@ -286,7 +304,7 @@ mod tests {
         assert!(matches!(of(Evicts::Expiring, 800, true), Capacity::Warning(_)));
         assert!(matches!(of(Evicts::Any, 800, false), Capacity::Warning(_)));
         assert!(
-            verdict((2, "b:1"), &Memory::default(), 0, false).is_err(),
+            verdict((2, "b:1"), &Memory::default(), (0, false), false).is_err(),
             "unknown is not enough"
         );
     }
