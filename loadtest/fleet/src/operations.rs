@@ -129,7 +129,7 @@ impl Running {
                 return Err(Rule::OperationsEnd.broken(format!("`{line}` does not end: {output}")));
             }
             if polled.elapsed() > 4 * POLL_INTERVAL {
-                operator::cancel_blocked_moves(cluster, &cluster.status()?);
+                operator::unblock_moves(cluster, &cluster.status()?);
                 polled = Instant::now();
             }
             sleep(Duration::from_millis(5));

@@ -4,6 +4,7 @@
 
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, say};
+use crate::draw::Memory;
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::{Info, Server};
 use crate::status::{Group, Status};
@@ -64,7 +65,7 @@ pub(crate) fn heal(cluster: &mut Cluster, clients: &Clients) -> Checked<Healed> 
             }
             Err(problem) if acted.elapsed() > HESITATION => {
                 say(&format!("waiting: {problem}; status says {:?}", status.problems));
-                remedies += u64::from(cancel_blocked_moves(cluster, &status));
+                remedies += u64::from(unblock_moves(cluster, &status));
                 for group in &status.groups {
                     remedies += u64::from(repair(cluster, &status, group, &mut forced));
                 }
@@ -279,8 +280,18 @@ pub(crate) fn has_obstacle(cluster: &Cluster, status: &Status, source: u64, targ
     cluster.setup.may_run_out_of_memory() || !release(target).reads(release(source))
 }
 
-/// Cancels the moves if one has an obstacle and says that it waits. Returns whether it did.
-pub(crate) fn cancel_blocked_moves(cluster: &Cluster, status: &Status) -> bool {
+/// Agrees to the evictions for which a move waits. Returns whether one did.
+pub(crate) fn allow_evictions(cluster: &Cluster, status: &Status) -> bool {
+    let asks = status.slots.iter().find(|slot| slot.failure.contains("would have to evict keys"));
+    let target = asks.filter(|_| cluster.setup.memory != Memory::Roomy).and_then(|it| it.target);
+    target
+        .inspect(|gid| drop(cluster.run(&format!("operation allow-eviction --gid {gid}"))))
+        .is_some()
+}
+
+/// Helps a move that says that it waits: cancels the moves if it has an obstacle, or else allows
+/// evictions. Returns whether it did.
+pub(crate) fn unblock_moves(cluster: &Cluster, status: &Status) -> bool {
     let blocked = status.slots.iter().find(|slot| {
         !slot.failure.is_empty()
             && slot.target.is_some_and(|target| has_obstacle(cluster, status, slot.gid, target))
@@ -289,5 +300,5 @@ pub(crate) fn cancel_blocked_moves(cluster: &Cluster, status: &Status) -> bool {
         say(&format!("a move waits: {}", slot.failure));
         cluster.run("slots cancel --beg 0 --end 1023");
     }
-    blocked.is_some()
+    blocked.is_some() || allow_evictions(cluster, status)
 }

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, say};
 use crate::draw::Reshape;
-use crate::operator::{HESITATION, POLL_INTERVAL, follows, sync_left_alone};
+use crate::operator::{HESITATION, POLL_INTERVAL, allow_evictions, follows, sync_left_alone};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::Server;
 use crate::status::{Group, Status};
@@ -118,7 +118,7 @@ impl Declared {
     }
 }
 
-/// Waits until `difference` finds none. With `failover_keep_diverged`, that needs an operator.
+/// Waits until `difference` finds none. Kept servers and evictions need an operator.
 fn wait(cluster: &Cluster, difference: impl Fn(&Status) -> Option<String>) -> Checked {
     let (began, mut acted) = (Instant::now(), Instant::now());
     loop {
@@ -127,6 +127,7 @@ fn wait(cluster: &Cluster, difference: impl Fn(&Status) -> Option<String>) -> Ch
         if began.elapsed() > 2 * PATIENCE {
             return Err(Rule::Shapes.broken(format!("{how}; status says {:?}", status.problems)));
         }
+        allow_evictions(cluster, &status);
         if cluster.setup.keep_diverged && acted.elapsed() > HESITATION {
             for group in &status.groups {
                 sync_left_alone(cluster, &status, group);

@@ -97,7 +97,9 @@ fn check_failure(kind: Kind, wanted: Wanted, later: &Begun) -> Checked {
     let printed = later.process.printed();
     // No proxy serves while the owners of slots are in doubt.
     let is_excused = wanted == Wanted::Switchover || kind == Kind::Recovery;
-    let is_done_already = kind == Kind::Failover && printed.contains(" is already the master ");
+    // The failover may be over before the later command names its target as a replica.
+    let as_master = [" is already the master ", "only a replica can be synced"];
+    let is_done_already = kind == Kind::Failover && as_master.iter().any(|it| printed.contains(it));
     match is_excused || is_done_already || may_be_refused && printed.contains(" is under way") {
         true => Ok(()),
         false => Err(Rule::OperationsEnd.broken(format!("`{}` fails: {printed}", later.line))),
