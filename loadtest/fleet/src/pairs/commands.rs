@@ -129,8 +129,9 @@ fn lose_group(product: &mut Product<'_>) -> Checked<Command> {
     let file = product.folder.join("topology").display().to_string();
     product.must(&format!("meta backup {file}"))?;
     product.must("slots migrate --beg 0 --end 9 --gid 2 --wait --confirm")?;
-    let epoch = product.json("slots list")["epoch"].clone();
     wait("the proxies have saved the topology", || {
+        // The end of the move's sweep is another epoch.
+        let epoch = product.json("slots list")["epoch"].clone();
         items(&product.json("proxy list")["proxies"])
             .iter()
             .all(|it| it["model"]["acked_epoch"] == epoch)
