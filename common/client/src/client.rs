@@ -2,7 +2,13 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
+use codis_conventions::server_errors::NoAnswer;
+use tokio::time::{Instant, timeout};
+
+use crate::contact::Contact;
 use crate::resp;
 use crate::socket::{Farewell, Socket};
 use crate::value::{Request, Value, request};
@@ -43,12 +49,20 @@ pub struct Client {
     /// Replies may still arrive.
     is_awaited: bool,
     user: String,
+    /// Where replies are recorded, and how long the server may work on a call.
+    timed: Option<(Arc<Contact>, Duration)>,
 }
 
 impl Client {
     /// Uses a connection that has logged in.
     pub fn new(socket: Socket) -> Self {
-        Self { socket, is_awaited: false, user: String::new() }
+        Self { socket, is_awaited: false, user: String::new(), timed: None }
+    }
+
+    /// Records each reply in `contact`. A call fails if the server works on it for over `work_max`.
+    #[must_use]
+    pub fn timed(self, contact: Arc<Contact>, work_max: Duration) -> Self {
+        Self { timed: Some((contact, work_max)), ..self }
     }
 
     /// Records the user as which it has logged in.
@@ -67,6 +81,11 @@ impl Client {
         !self.is_awaited
     }
 
+    /// Keeps it from being used again, because it may have state such as a watched key.
+    pub fn abandon(&mut self) {
+        self.is_awaited = true;
+    }
+
     /// The IP address and port that it is connected to; `None` for a unix socket.
     pub fn peer(&self) -> Option<SocketAddr> {
         self.socket.peer
@@ -77,14 +96,23 @@ impl Client {
         let mut bytes = Vec::new();
         requests.iter().for_each(|request| resp::encode(request, &mut bytes));
         self.is_awaited = true;
-        let replies =
-            self.socket.round_trip(&bytes, requests.len()).await.map_err(|error| match error
-                .downcast::<Farewell>(
-            ) {
-                Ok(Farewell(why)) => CallError::Refused(why),
-                Err(error) => CallError::Lost(error),
-            })?;
+        let replies = self.round_trip(&bytes, requests.len()).await;
+        let replies = replies.map_err(|error| match error.downcast::<Farewell>() {
+            Ok(Farewell(why)) => CallError::Refused(why),
+            Err(error) => CallError::Lost(error),
+        })?;
         self.is_awaited = false;
+        Ok(replies)
+    }
+
+    async fn round_trip(&mut self, requests: &[u8], count: usize) -> io::Result<Vec<Value>> {
+        let (sent, replies) = (Instant::now(), self.socket.round_trip(requests, count));
+        let Some((contact, work_max)) = &self.timed else { return replies.await };
+        let silent = |_| io::Error::new(io::ErrorKind::TimedOut, NoAnswer(*work_max));
+        let replies = timeout(contact.timeout(*work_max), replies).await.map_err(silent)??;
+        if count > 0 {
+            contact.note(sent.elapsed());
+        }
         Ok(replies)
     }
 

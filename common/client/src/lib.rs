@@ -6,6 +6,7 @@
 //! [`resp::Reader`] limits the depth and the size of each reply.
 
 mod client;
+mod contact;
 mod dial;
 mod follower;
 mod login;
@@ -16,6 +17,7 @@ mod socket;
 mod value;
 
 pub use client::{CallError, CallResult, Client, good};
+pub use contact::Contact;
 pub use dial::{Dialer, TlsSettings};
 pub use follower::{FollowError, Follower, Timeouts};
 pub use login::{ConnectError, Login, connect, connect_and_ask};

@@ -22,6 +22,7 @@
 //! | [`server_settings`] | the settings that all servers must have |
 //! | [`risks`] | setups in which a guarantee does not hold |
 //! | [`sentinels`] | sentinels that watch the masters |
+//! | [`timeouts`] | how long the leader waits for an answer |
 //! | [`leader`] | starts all of this while the member leads, and is the handle for its calls |
 //! | [`redis`] | the commands that are sent to real servers |
 
@@ -40,6 +41,7 @@ mod server_settings;
 mod sync;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,6 +71,7 @@ pub use server::{
     Guard, HealthCheck, Lag, Marks, Masters, Mismatch, Observation, Offset, Polled, ProcessAt,
     Processes, Repair, Reply, ServerError, Servers, info_of,
 };
+pub use timeouts::Timeouts;
 
 /// State that all parts of the reconciler share.
 struct Context<M, S> {

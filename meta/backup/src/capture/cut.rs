@@ -158,15 +158,17 @@ impl Cutter {
         let reached = view.layout.owners().map(|group| {
             let address = view.layout.master(group).unwrap_or_default();
             let known = known.remove(&group).filter(|it| it.address == address && it.is_usable());
-            let reach = async move {
+            let silent = move |_| BackupError::server(address, "it does not answer");
+            // Each step has its own timeout, because a distant master needs its round trips.
+            async move {
+                let connect = ServerConnection::master(product, view, group);
                 let mut master = match known {
                     Some(master) => master,
-                    None => ServerConnection::master(product, view, group).await?,
+                    None => timeout(ANSWER_MAX * 2, connect).await.map_err(silent)??,
                 };
-                master.stream().await.map(|_| (group, master))
-            };
-            let silent = move |_| Err(BackupError::server(address, "it does not answer"));
-            async move { timeout(ANSWER_MAX * 2, reach).await.unwrap_or_else(silent) }
+                timeout(ANSWER_MAX * 2, master.stream()).await.map_err(silent)??;
+                Ok::<_, BackupError>((group, master))
+            }
         });
         let mut result = Ok(());
         for master in join_all(reached).await {

@@ -54,16 +54,18 @@ impl ServerConnection {
     pub async fn master(product: &dyn Product, view: &View, group: u32) -> Result<Self> {
         let address = view.layout.master(group).ok_or(format!("group {group} has no server"))?;
         let mut server = Self::connect(product, address).await?;
-        let info = server.call(&["INFO", "server"]).await?.into_text();
+        let questions = [["INFO", "server"], ["GET", FENCE_KEY], ["ACL", "USERS"]];
+        let replies = server.ask(&questions.map(|words| request(&words))).await?.try_into();
+        let [info, key, users]: [Value; 3] =
+            replies.map_err(|_| server.failed("a reply is missing"))?;
+        let info = server.good(info)?.into_text();
         let run = &Info::parse(&info).process.run_id.unwrap_or_default();
         if view.runs.get(&group).is_some_and(|known| known != run) {
             return Err(server.failed("it was restarted, or its address leads to another server"));
         }
         if view.guarded.contains(&group) {
             let secret = secret_of(product.password());
-            let key = server.call(&["GET", FENCE_KEY]).await?.into_text();
-            let users = server.ask(&[request(&["ACL", "USERS"])]).await?.pop();
-            let users = users.map(Value::into_texts).unwrap_or_default();
+            let (key, users) = (server.good(key)?.into_text(), users.into_texts());
             let copy = FenceCopy::of(users.iter().map(String::as_str), run);
             if copy.with_key(Fence::parse(FENCE_KEY, &key, &secret), run).run != run {
                 return Err(server.failed("the leader has not admitted it since it started"));
@@ -95,6 +97,10 @@ impl ServerConnection {
     /// Returns the reply, or fails with its error.
     pub async fn call(&mut self, words: &[&str]) -> Result<Value> {
         let reply = self.ask(&[request(words)]).await?.pop().unwrap_or(Value::Nil);
+        self.good(reply)
+    }
+
+    fn good(&self, reply: Value) -> Result<Value> {
         good(reply).map_err(|error| self.failed(without_arguments(&error.to_string())))
     }
 

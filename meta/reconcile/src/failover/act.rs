@@ -12,17 +12,17 @@ use codis_state::recovery;
 use codis_state::version::V5;
 use futures_util::future::join_all;
 use pb::command::Change;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::decide::choice::Successor;
 use super::gate::{Admission, Expendable, Superseded};
 use super::group::Group;
 use super::memory::Note;
-use super::observe::HURRY;
 use crate::leader::member::{Lost, Member};
 use crate::leader::problems::About;
 use crate::server::identity;
 use crate::server::{Guard, Marks, Masters, ProcessAt, Processes, Repair, ServerError};
+use crate::timeouts::Wait;
 use crate::{Context, fence};
 
 /// The minimum time between two occasions on which a member gives up leadership because it alone
@@ -124,7 +124,7 @@ pub(crate) async fn run<M: Member, S: Masters>(
                     error.map(|reason| problem!(FenceNotRenewed { server, group, reason }));
                 context.problems.set(About::Server(server.clone()), problem);
             }
-            Action::CutOff => outcome.uncut = Some(cut_off(context, group, HURRY).await),
+            Action::CutOff => outcome.uncut = Some(cut_off(context, group, Wait::Urgent).await),
             Action::FailOver { successor, cut_off, reason } => {
                 let reason = reason.to_string();
                 let how = pb::GroupFailover { reason, cut_off, ..Default::default() };
@@ -251,19 +251,16 @@ pub(crate) async fn begin_sync<M: Member, S>(
 }
 
 /// Cuts the replicas of a group off from their master, so that they confirm no more writes there.
-/// Returns those that could not be cut off within `limit`, with the reason.
+/// Returns those that could not be cut off, with the reason.
 pub(crate) async fn cut_off<M, S: Masters>(
     context: &Context<M, S>,
     group: &Group,
-    limit: Duration,
+    wait: Wait,
 ) -> BTreeMap<String, Reason> {
-    let cut = async |server: &pb::Server| {
-        let why = match timeout(limit, identity::cut_off(context, group.id, &server.address)).await
-        {
-            Ok(cut) => Reason::from(&cut.err()?),
-            Err(_) => Reason::timeout(limit),
-        };
-        Some((server.address.clone(), why))
+    let cut = async |pb::Server { address, .. }: &pb::Server| {
+        let cut = identity::cut_off(context, group.id, address);
+        let error = context.servers.timeouts().within(address, wait, cut).await.err()?;
+        Some((address.clone(), Reason::from(&error)))
     };
     join_all(group.replicas.iter().map(cut)).await.into_iter().flatten().collect()
 }

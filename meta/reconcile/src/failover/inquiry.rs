@@ -1,22 +1,17 @@
 //! Gets the facts that a rule asks for. A server that needs a repair gets it first, because it may
 //! hide facts until then.
 
-use std::time::Duration;
-
-use codis_problems::Reason;
 use futures_util::future::join_all;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::Instant;
 
 use super::act;
 use super::decide::repairs;
-use super::observe::{self, Answer, Decided, Facts, HURRY, Question};
+use super::observe::{self, Answer, Decided, Facts, Question};
 use crate::Context;
 use crate::leader::member::{Lost, Member};
 use crate::server::findings::Finding;
 use crate::server::{Masters, Repair, ServerError};
-
-/// How long the repairs of a server may take. The rest follows after its next poll.
-const REPAIRS_MAX: Duration = Duration::from_secs(1);
+use crate::timeouts::Wait;
 
 /// Runs a rule until it has all the facts that it asks for.
 pub(crate) async fn until<M: Member, S: Masters, T>(
@@ -29,18 +24,18 @@ pub(crate) async fn until<M: Member, S: Masters, T>(
             Ok(decision) => return Ok(decision),
             Err(question) => question,
         };
-        let (addresses, limit) = match &question {
-            Question::Server(address) => (vec![address.clone()], REPAIRS_MAX),
-            Question::Servers(addresses) => (addresses.clone(), HURRY),
-            _ => (Vec::new(), Duration::ZERO),
+        let (addresses, wait) = match &question {
+            Question::Server(address) => (vec![address.clone()], Wait::Usual),
+            Question::Servers(addresses) => (addresses.clone(), Wait::Urgent),
+            _ => (Vec::new(), Wait::Usual),
         };
-        let deadline = Instant::now() + limit;
         observe::answer(context, question, facts).await?;
         let repair = async |(address, answer): (&String, &mut Answer)| {
-            if timeout_at(deadline, repair(&context.servers, address, answer)).await.is_err() {
-                // The rule must not take a hidden fact for one that does not hold.
-                let why = Reason::timeout(limit);
-                *answer = Err(ServerError::Silent { address: address.clone(), why });
+            let repairs = repair(&context.servers, address, answer);
+            // The rule must not take a hidden fact for one that does not hold.
+            let repaired = context.servers.timeouts().unless_silent(address, wait, repairs).await;
+            if let Err(error) = repaired {
+                *answer = Err(error);
             }
         };
         join_all(facts.answers_mut().filter(|(it, _)| addresses.contains(it)).map(repair)).await;
@@ -55,7 +50,7 @@ pub(crate) async fn poll(servers: &impl Masters, address: &str) -> Answer {
 
 /// Has the repairs made that an answer calls for. Returns the server's answer after them.
 pub(crate) async fn repaired(servers: &impl Masters, address: &str, mut answer: Answer) -> Answer {
-    let _ = timeout(REPAIRS_MAX, repair(servers, address, &mut answer)).await;
+    repair(servers, address, &mut answer).await;
     answer
 }
 

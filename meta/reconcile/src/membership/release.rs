@@ -23,12 +23,13 @@ use crate::moves::functions::{Library, library};
 use crate::redis::config_file::{DUE, NO_MASTER, REWRITTEN, STARTED_AS_REPLICA, hazard};
 use crate::redis::copies::{Copies, delete};
 use crate::redis::marks::{FORGET_V1, write_marks};
-use crate::redis::servers::{CALL_MAX, Kept, RedisServers};
+use crate::redis::servers::{Kept, RedisServers};
 use crate::redis::settings::{
     LOGIN_USER, REPLACED, SUBSCRIBERS, forget_login, is_our_user, set, setting,
 };
 use crate::redis::{CallError, CallResult, Client, request};
 use crate::server::{Masters, Observation, master_address};
+use crate::timeouts::Wait;
 use crate::{Context, OperationError, OperationResult};
 use codis_conventions::info::Replication;
 use codis_raft::node::Node;
@@ -70,7 +71,7 @@ pub(crate) async fn release(
     if done {
         refuse_grouped(context, &all).await?;
         // What the leader began while the servers were in a group must have ended.
-        sleep(CALL_MAX).await;
+        sleep(Wait::Usual.length()).await;
         crate::poll::now(context).await?;
         undo(&context.servers, &mut all, force).await;
     }

@@ -59,7 +59,7 @@ use codis_state::version::V5;
 use pb::command::Change;
 use pb::data_loss::{Cause, Extent};
 use pb::promotion::Phase;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::failover::act;
 use super::failover::decide::lineage::first_tick;
@@ -70,24 +70,19 @@ use crate::fence::barriers;
 use crate::leader::member::{AttemptError, Lost, Member};
 use crate::leader::problems::About;
 use crate::server::recency::Recency;
+use crate::timeouts::Wait;
 use crate::{Context, poll};
 use view::View;
 
 /// How often to check the target while it catches up.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// The minimum time for an attempt, even if it begins at the deadline.
-const ATTEMPT_MIN: Duration = Duration::from_millis(200);
-
-/// The time limit for raising the tick of a new master. If that master is gone too, the next
-/// failover must not wait for long.
-const TICK_MAX: Duration = Duration::from_millis(300);
-
 /// What a leader knows about a promotion beyond the state.
 struct Attempt {
     epoch: u64,
     began: Instant,
     deadline: Instant,
+    is_failover: bool,
     /// Both servers were checked, before clients have to wait for long.
     checked: bool,
     /// The target may have been told to stop following.
@@ -108,6 +103,7 @@ impl Attempt {
             epoch: view.epoch,
             began: Instant::now(),
             deadline: Instant::now() + view.barrier.length,
+            is_failover: view.is_failover,
             checked: false,
             told: false,
             without_movers: false,
@@ -118,17 +114,21 @@ impl Attempt {
     }
 
     /// Whether the last write of a master that is being replaced may still reach the target.
-    fn waits_for_last_write(&self) -> bool {
-        let length = self.deadline.saturating_duration_since(self.began);
-        self.has_previous && self.began.elapsed() < previous::LAST_WRITE_MAX.min(length / 2)
+    fn waits_for_last_write(&self, view: &View) -> bool {
+        let limit = view.distance.promotion(Wait::Usual.length() * 2).min(view.barrier.length);
+        self.has_previous && self.began.elapsed() < limit / 2
     }
 
-    /// Waits for a server's answer for as long as clients may wait.
+    /// Waits for a server's answer for as long as clients may wait. Those of a failover have no
+    /// master to return to, so only a silent server ends that wait.
     async fn in_time<T>(
         &self,
         call: impl Future<Output = Result<T, ServerError>>,
     ) -> Result<T, Reason> {
-        let until = self.deadline.max(Instant::now() + ATTEMPT_MIN);
+        if self.is_failover {
+            return call.await.map_err(|error| Reason::from(&error));
+        }
+        let until = self.deadline.max(Instant::now() + Wait::Doubtful.length());
         match timeout_at(until, call).await {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(error)) => Err(Reason::from(&error)),
@@ -146,16 +146,19 @@ pub(super) async fn drive<M: Member, S: Masters>(
     let mut attempt: Option<Attempt> = None;
     let mut shut = None;
     loop {
-        let applied = context.member.applied();
+        let (applied, asked) = (context.member.applied(), Instant::now());
         let view = context.member.read_linearizable(move |state| View::of(state, id)).await?;
-        let Some(view) = view else { return Ok(()) };
-        // StoredMarks to the end, because moves must check again which server is the master.
+        let Some(mut view) = view else { return Ok(()) };
+        context.servers.timeouts().majority.note(asked.elapsed());
+        view.measure(context.servers.timeouts());
+        // Held to the end, because moves must check again which server is the master.
         let shut = shut.get_or_insert_with(|| context.exclusion.shut(id));
         let fresh = || Attempt::new(&view, term);
         let attempt = match &mut attempt {
             Some(attempt) if attempt.epoch == view.epoch => attempt,
             other => other.insert(fresh()),
         };
+        attempt.deadline = attempt.deadline.max(attempt.began + view.barrier.length);
         let failed = match view.phase {
             Phase::Preparing(_) => preparing(context, &view, attempt, applied).await?,
             Phase::Prepared(_) => prepared(context, &view, attempt, shut).await?,
@@ -183,7 +186,7 @@ async fn preparing<M: Member, S: Masters>(
                 return Ok(Some(reason));
             }
         } else if view.is_failover {
-            previous::acknowledged(&context.member, view.epoch, previous::ACKS_MAX).await;
+            previous::acknowledged(&context.member, view, Wait::Urgent).await;
             let is_fenced = previous::fence_previous(context, view).await;
             if !is_fenced && !view.cut_off && view.servers.acks > 0 {
                 previous::cut_off_replicas(context, view).await;
@@ -307,7 +310,7 @@ async fn hand_over<M: Member, S: Masters>(
         };
         let guard = match caught_up {
             Ok(guard) => guard,
-            Err(reason) if !view.is_failover || attempt.waits_for_last_write() => {
+            Err(reason) if !view.is_failover || attempt.waits_for_last_write(view) => {
                 return Err(reason.into());
             }
             Err(_) => {
@@ -500,8 +503,9 @@ async fn raise_tick<M, S: Masters>(context: &Context<M, S>, view: &View) {
             context.servers.check_health(&view.target, Some(raise)).await;
         }
     };
-    // Without success, the supervision of the master raises the tick about a second later.
-    let _ = timeout(TICK_MAX, raised).await;
+    // If it is gone too, the next failover must not wait for long. Otherwise its supervision raises
+    // the tick about a second later.
+    let _ = context.servers.timeouts().unless_silent(&view.target, Wait::Doubtful, raised).await;
 }
 
 /// Makes the other servers follow the new master, as far as they answer.

@@ -13,33 +13,22 @@
 //! - *Finished.* The other servers follow the target. Those that do not answer will follow when
 //!   they are back.
 
-use std::time::Duration;
-
 use codis_problems::{Reason, reason};
 use codis_state::barrier;
 use futures_util::future::join_all;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::view::View;
 use crate::failover::act;
 use crate::leader::member::Member;
 use crate::server::identity;
-use crate::server::{Masters, Processes, Servers};
+use crate::server::{Masters, Processes};
+use crate::timeouts::Wait;
 use crate::{Context, fence};
 
-/// How long proxies may take to acknowledge that the group's slots are locked. Clients wait
-/// meanwhile.
-pub(super) const ACKS_MAX: Duration = Duration::from_millis(500);
-
-/// The time limit for fencing the previous master.
-const FENCE_MAX: Duration = Duration::from_millis(300);
-
-/// How long the target may take to receive the last write of a master that still answers.
-pub(super) const LAST_WRITE_MAX: Duration = Duration::from_secs(1);
-
-/// Waits for connected proxies to acknowledge the epoch, for at most `limit`.
-pub(super) async fn acknowledged<M: Member>(member: &M, epoch: u64, limit: Duration) {
-    let until = Instant::now() + limit;
+/// Waits for a while for connected proxies to acknowledge that the group's slots are locked.
+pub(super) async fn acknowledged<M: Member>(member: &M, view: &View, wait: Wait) {
+    let (epoch, until) = (view.epoch, Instant::now() + view.distance.acknowledgement(wait));
     loop {
         let applied = member.applied();
         let late = member.read_stale(move |state| barrier::online_without(state, epoch));
@@ -61,7 +50,7 @@ pub(super) async fn acknowledged<M: Member>(member: &M, epoch: u64, limit: Durat
 }
 
 /// Fences the previous master, if it answers. Returns whether it did.
-pub(super) async fn fence_previous<M: Member, S: Servers>(
+pub(super) async fn fence_previous<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
 ) -> bool {
@@ -73,23 +62,17 @@ pub(super) async fn fence_previous<M: Member, S: Servers>(
     };
     let processes = Processes::AllBut(kept);
     let fenced = fence::shut_out_of(&context.servers, master, epoch, &processes);
-    match timeout(FENCE_MAX, fenced).await {
-        Ok(Ok(())) => true,
-        Ok(Err(error)) => {
-            tracing::info!(
-                "the replaced master of group {} is not fenced yet: {error}",
-                view.group
-            );
-            false
-        }
-        Err(_) => false,
+    let fenced = context.servers.timeouts().within(master, Wait::Doubtful, fenced).await;
+    if let Err(error) = &fenced {
+        tracing::info!("the replaced master of group {} is not fenced yet: {error}", view.group);
     }
+    fenced.is_ok()
 }
 
 /// Cuts all replicas off from a previous master that cannot be fenced, so that they confirm no more
 /// writes of proxies that still use it. Those writes would be lost.
 pub(super) async fn cut_off_replicas<M: Member, S: Masters>(context: &Context<M, S>, view: &View) {
-    for (replica, why) in act::cut_off(context, &view.servers, FENCE_MAX).await {
+    for (replica, why) in act::cut_off(context, &view.servers, Wait::Doubtful).await {
         tracing::warn!("{replica} may still confirm writes: {why}");
     }
 }
@@ -103,7 +86,9 @@ pub(super) async fn reconnected<M: Member, S: Masters>(
     let others = view.servers.replicas.iter().map(|server| &server.address);
     let others = others.filter(|one| ![view.source(), &view.target].contains(one));
     let look = async |other: &String| {
-        let is_cut_off = timeout(FENCE_MAX, context.servers.is_cut_off(other)).await.ok()?.ok()?;
+        let asked = context.servers.is_cut_off(other);
+        let is_cut_off =
+            context.servers.timeouts().within(other, Wait::Doubtful, asked).await.ok()?;
         let is_own = async || !identity::is_foreign(context, view.group, other).await;
         let is_free = is_cut_off == Some(false) && is_own().await;
         is_free.then(|| reason!(MayHaveMore { server: other }))

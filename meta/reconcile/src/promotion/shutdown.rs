@@ -17,22 +17,14 @@
 //! Proxies of release 0.2 read only the fence's key. One that has lost the metadata group can write
 //! again after a `SHUTDOWN ABORT`, until the master is fenced like any that was replaced.
 
-use std::time::Duration;
-
 use codis_problems::{Reason, reason};
-use tokio::time::timeout;
 
 use super::previous;
 use super::view::View;
 use crate::leader::member::{Lost, Member};
 use crate::server::{Masters, Processes, ServerError};
+use crate::timeouts::Wait;
 use crate::{Context, fence};
-
-/// How long proxies may take to acknowledge. One whose write hangs never does.
-const ACKS_MAX: Duration = Duration::from_millis(50);
-
-/// The time limit for the servers. A master does not answer while it saves its last snapshot.
-const SERVERS_MAX: Duration = Duration::from_millis(500);
 
 /// Makes these steps. The result is the reason to abort the promotion, if any.
 pub(super) async fn prepare<M: Member, S: Masters>(
@@ -41,16 +33,18 @@ pub(super) async fn prepare<M: Member, S: Masters>(
 ) -> Result<Option<Reason>, Lost> {
     let Context { member, servers, .. } = context;
     let (epoch, master, target) = (view.epoch, &view.previous, &view.target);
-    previous::acknowledged(member, epoch, ACKS_MAX).await;
+    previous::acknowledged(member, view, Wait::Brief).await;
     let kept = member.read_linearizable(move |state| fence::up_to_date(state, epoch)).await?;
     let fence_and_look = async {
         servers.raise_fence_copy(master, epoch).await?;
         servers.kill_older(master, &Processes::AllBut(kept), epoch).await?;
         Ok::<_, ServerError>((servers.info(master).await?, servers.info(target).await?))
     };
-    Ok(match timeout(SERVERS_MAX, fence_and_look).await {
+    // A master does not answer while it saves its last snapshot.
+    Ok(match servers.timeouts().unless_silent(master, Wait::Urgent, fence_and_look).await {
         Err(_) => {
-            Some(reason!(EitherLate { master, server: target, time: format!("{SERVERS_MAX:?}") }))
+            let time = format!("{:?}", Wait::Urgent.length());
+            Some(reason!(EitherLate { master, server: target, time }))
         }
         Ok(Err(error)) => Some(Reason::from(&error)),
         Ok(Ok((old, _))) if !old.shuts_down() => Some(reason!(ShutdownAborted { server: master })),

@@ -10,6 +10,7 @@ use crate::fence::barriers;
 use crate::risks;
 use crate::server::recency::Recency;
 use crate::server::{Observation, is_incomplete};
+use crate::timeouts::{Distance, Timeouts};
 
 /// A promotion as recorded in the state, with everything needed to drive it.
 #[derive(Debug, Clone)]
@@ -27,6 +28,8 @@ pub(super) struct View {
     /// The replica from which the target of a failover must copy the last writes.
     pub(super) donor: Option<String>,
     pub(super) barrier: barriers::Barrier,
+    /// See [`View::measure`].
+    pub(super) distance: Distance,
     /// The previous master is gone, or has lost data.
     pub(super) is_failover: bool,
     /// The data of a failover's target when it was chosen; empty if an operator chose it.
@@ -59,6 +62,7 @@ impl View {
             servers: Group::of(state, id)?,
             donor: promotion.failover.iter().map(|it| it.donor.clone()).find(|it| !it.is_empty()),
             barrier: barriers::Barrier::of(state, promotion.epoch, &fenced_groups(id, promotion)),
+            distance: Distance::default(),
             is_failover: promotion.failover.is_some(),
             data: promotion
                 .failover
@@ -69,6 +73,13 @@ impl View {
             must_fit: risks::must_fit_successor(state, id),
             state_epoch: state.epoch,
         })
+    }
+
+    /// Adds the time that the network takes to the barrier's deadline.
+    pub(super) fn measure(&mut self, timeouts: &Timeouts) {
+        let servers = self.servers.replicas.iter().chain([&self.servers.master]);
+        self.distance = timeouts.distance(servers.map(|server| server.address.as_str()));
+        self.barrier.length = self.distance.promotion(self.barrier.length);
     }
 
     /// The order that keeps the target from following again.

@@ -20,28 +20,29 @@
 //!
 //! Cluster version 1 has none of this: every master counts as admitted.
 
-use codis_conventions::info::{Info, Process, Replication};
+use codis_conventions::info::{Info, Replication};
 use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
 use codis_conventions::server_errors::Condition;
 use codis_problems::{Reason, reason};
 use codis_state::version::V4;
 use std::io::ErrorKind;
-use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use crate::redis::commands::replicaof;
 use crate::redis::config_file::{self, DUE, STARTED_AS_REPLICA};
 use crate::redis::copies::Copies;
-use crate::redis::marks::{FORGET_V1, StoredMarks, numbers, raise_marks, write_marks};
+use crate::redis::marks::{StoredMarks, insist, numbers, raise_marks};
 use crate::redis::password::hashed;
-use crate::redis::servers::{RedisServers, in_time};
+use crate::redis::servers::RedisServers;
 use crate::redis::settings::{
-    LOGIN_USER as USER, forget_login_of_master, has_login_user as has_user, master_user, set,
-    setting, transact, transact_even_if_full,
+    LOGIN_USER as USER, forget_login_of_master, is_user_on, master_user, ordinary_login, set,
+    setting, transact, transact_even_if_full, user_has,
 };
-use crate::redis::{CallError, CallResult, Client, Value, request, saved_user};
+use crate::redis::setup::Setup;
+use crate::redis::{CallError, CallResult, Client, Request, Value, request, saved_user};
 use crate::server::{HealthCheck, Masters, Observation, Offset, ProcessAt, Repair, ServerError};
+use crate::timeouts::{Timeouts, Wait};
 
 /// The password of a replica that must not reconnect to its master.
 const CUT_OFF: &str = "cut off by codis: a replica of its group is to be the master";
@@ -52,13 +53,6 @@ const NO_PORT: u16 = 0;
 
 /// The commands that the user may run: all that a replica sends to its master.
 const RIGHTS: [&str; 4] = ["+psync", "+sync", "+replconf", "+ping"];
-
-/// The time limit for a health check of a master.
-const HEALTH_CHECK_MAX: Duration = Duration::from_millis(500);
-
-pub(crate) async fn process_of(connection: &mut Client) -> CallResult<Process> {
-    Ok(Info::parse(&connection.call(&["INFO", "server"]).await?.into_text()).process)
-}
 
 /// The position of a master. Without a backlog, its offset stands still.
 fn offset_in(info: &Replication) -> Option<Offset> {
@@ -108,7 +102,7 @@ async fn try_reconnect(
 }
 
 /// How a master accepts replicas.
-enum Access {
+pub(super) enum Access {
     /// As [`USER`], with this password.
     Password(String),
     /// Not before it is admitted.
@@ -127,75 +121,60 @@ impl RedisServers {
         format!("{}:{group}", self.replica_password())
     }
 
-    /// Gives a master the user for the replicas of `group`, with no other passwords.
-    pub(crate) async fn set_replica_user(&self, master: &mut Client, group: u32) -> CallResult<()> {
+    /// The request that gives a master the user for the replicas of `group`, with no other
+    /// passwords. Before Redis 6.0 there are no users, so an error is no failure.
+    pub(crate) fn replica_user(&self, group: u32) -> Request {
         let [common, own] = [self.replica_password(), self.group_password(group)]
             .map(|it| format!("#{}", hashed(it)));
         let user = ["ACL", "SETUSER", USER, "reset", "on", &common, &own];
-        // Before Redis 6.0 there are no users, so an error is no failure.
-        master.ask(&[request(&[&user[..], &RIGHTS].concat())]).await.map(drop)
+        request(&[&user[..], &RIGHTS].concat())
     }
 
     /// How the server at `master` accepts replicas.
-    async fn access(&self, master: ProcessAt<'_>) -> Result<Access, ServerError> {
+    pub(super) async fn access(&self, master: ProcessAt<'_>) -> Result<Access, ServerError> {
         self.call(master.address, "ACL GETUSER", async |mut connection| {
             connection.ensure(master)?;
-            match has_user(&mut connection).await? {
+            let question = vec![request(&["ACL", "GETUSER", USER])];
+            let (copies, mut user) =
+                Copies::read_between(&mut connection, self.seal(), question, Vec::new()).await?;
+            let user = user.pop().ok_or_else(CallError::odd)?;
+            match is_user_on(&user) {
                 None => return Ok(Access::NoUsers),
                 Some(false) => return Ok(Access::Closed),
                 Some(true) => {}
             }
-            let group = Copies::read(&mut connection, self.seal()).await?.fence().admitted;
-            let Some(group) = group.filter(|_| self.version() >= V4) else {
+            let Some(group) = copies.fence().admitted.filter(|_| self.version() >= V4) else {
                 return Ok(Access::Password(self.replica_password()));
             };
             // An older release may have admitted it.
             let password = self.group_password(group);
-            connection.call(&["ACL", "SETUSER", USER, &format!("#{}", hashed(&password))]).await?;
+            let hash = hashed(&password);
+            if !user_has(&user, "passwords", &hash) {
+                connection.call(&["ACL", "SETUSER", USER, &format!("#{hash}")]).await?;
+            }
             Ok(Access::Password(password))
         })
         .await
     }
 
-    /// The credentials with which the server behind `replica` is to follow `master`. `None` if one
-    /// of them does not support users.
-    pub(crate) async fn credentials(
-        &self,
-        replica: &mut Client,
-        master: ProcessAt<'_>,
-    ) -> Result<Option<(&str, String)>, ServerError> {
-        let user = in_time(master.address, "CONFIG GET", master_user(replica)).await?;
-        let Some(user) = user.filter(|_| !self.is_v1()) else { return Ok(None) };
-        match self.access(master).await? {
-            Access::Password(password) => Ok(Some((USER, password))),
-            // It would refuse the user that the replica had at its last master.
-            Access::NoUsers => Ok((user == USER).then(|| (self.user(), self.password.clone()))),
-            Access::Closed => Err(ServerError::Silent {
-                address: master.address.to_owned(),
-                why: reason!(ReplicasNotAdmitted {}),
-            }),
+    /// Removes `replicaof` from the configuration file of a master, if it has that from its time as
+    /// a replica. Returns its setup after that.
+    async fn rewrite_if_due(&self, connection: &mut Client, address: &str) -> CallResult<Setup> {
+        let mut setup = Setup::read(connection, self, false).await?;
+        let is_due =
+            setup.held.copies.is_master && config_file::prepare_by(connection, &mut setup).await?;
+        // A rewrite would disconnect replicas that are admitted already.
+        if !is_due || setup.has_login_user == Some(true) {
+            return Ok(setup);
         }
-    }
-
-    /// Removes what a master has left from its time as a replica: the login, and `replicaof` in its
-    /// configuration file.
-    async fn stop_being_replica(&self, connection: &mut Client, address: &str) -> CallResult<()> {
-        let mut copies = Copies::read(connection, self.seal()).await?;
-        if !copies.is_master {
-            return Ok(());
-        }
-        let is_due = config_file::prepare(connection, &mut copies).await?;
         // Its `replicaof` may be an argument. With our login in its file, a former master refuses
         // it.
-        if copies.get(STARTED_AS_REPLICA) != Some(1) {
+        if setup.held.copies.get(STARTED_AS_REPLICA) != Some(1) {
             forget_login_of_master(connection, &self.password).await?;
         }
-        // A rewrite would disconnect replicas that are admitted already.
-        if is_due && has_user(connection).await? != Some(true) {
-            let about = (address, "so that it stays a master after a restart");
-            config_file::rewrite(connection, self.seal(), about).await?;
-        }
-        forget_login_of_master(connection, &self.password).await.map(drop)
+        let about = (address, "so that it stays a master after a restart");
+        config_file::rewrite(connection, self.seal(), about).await?;
+        Setup::read(connection, self, false).await
     }
 
     async fn check_health_once(
@@ -222,14 +201,12 @@ impl RedisServers {
         };
         let raise = raise_marks("", self.seal(), &[(TICK_KEY, tick)]);
         // Usually one round trip does both.
-        let raised = match StoredMarks::read_after(&mut connection, self, raise.clone()).await {
-            Err(CallError::Refused(_)) => match write_marks(&mut connection, &raise).await {
-                Ok(tick) => Ok((StoredMarks::read(&mut connection, self).await?, tick)),
-                Err(error) => Err(error),
-            },
-            both => both,
+        let raised = async {
+            let (held, mut tick) =
+                StoredMarks::read_after(&mut connection, self, vec![raise.clone()]).await?;
+            insist(&mut connection, &raise, tick.pop()).await.map(|tick| (held, tick))
         };
-        match raised {
+        match raised.await {
             Ok((held, tick)) => {
                 let [tick] = numbers(tick).ok_or_else(CallError::odd)?;
                 // A refusal is tried again at the next tick.
@@ -254,6 +231,10 @@ impl RedisServers {
 }
 
 impl Masters for RedisServers {
+    fn timeouts(&self) -> &Timeouts {
+        &self.timeouts
+    }
+
     async fn check_health(&self, address: &str, raise: Option<(&str, u64)>) -> HealthCheck {
         let twice = async {
             let was_kept = self.has_kept(address);
@@ -266,7 +247,7 @@ impl Masters for RedisServers {
             }
             first
         };
-        let check = match timeout(HEALTH_CHECK_MAX, twice).await {
+        let check = match self.timeouts.unless_silent(address, Wait::Urgent, twice).await {
             Ok(Ok(check)) => return check,
             Ok(Err(CallError::Lost(error))) if error.kind() == ErrorKind::ConnectionRefused => {
                 HealthCheck::Refused
@@ -314,7 +295,8 @@ impl Masters for RedisServers {
                 known => TcpStream::connect(known).await.map(drop),
             }
         };
-        matches!(timeout(HEALTH_CHECK_MAX, connects).await, Ok(Ok(())))
+        let limit = self.timeouts.contact(address).timeout(Wait::Urgent.length());
+        matches!(timeout(limit, connects).await, Ok(Ok(())))
     }
 
     async fn random_keys(
@@ -324,7 +306,7 @@ impl Masters for RedisServers {
         count: usize,
     ) -> Result<Vec<Vec<u8>>, ServerError> {
         // Not on the kept connection, which must stay in database 0.
-        in_time(address, "RANDOMKEY", async {
+        self.in_time(address, "RANDOMKEY", async {
             let mut connection = self.connect(address).await?;
             connection.call(&["SELECT", &database.to_string()]).await?;
             let keys = connection.calls(&vec![request(&["RANDOMKEY"]); count]).await?;
@@ -334,7 +316,7 @@ impl Masters for RedisServers {
     }
 
     async fn end_script(&self, address: &str) -> Result<(), ServerError> {
-        in_time(address, "SCRIPT KILL", async {
+        self.in_time(address, "SCRIPT KILL", async {
             let mut connection = self.connect_unproven(address).await?;
             match connection.call(&["SCRIPT", "KILL"]).await {
                 Err(CallError::Refused(why)) if why.contains("FUNCTION KILL") => {
@@ -358,14 +340,15 @@ impl Masters for RedisServers {
             if self.is_v1() {
                 return Ok(());
             }
-            self.stop_being_replica(&mut connection, address).await?;
-            saved_user::note_harmless(&mut connection, self.seal()).await?;
+            let mut setup = self.rewrite_if_due(&mut connection, address).await?;
+            let mut requests = saved_user::note_harmless(&setup);
+            // See `forget_login_of_master`.
+            if setup.held.copies.is_master && setup.master_user.as_deref() == Some(USER) {
+                requests.extend(ordinary_login(&connection, &self.password));
+            }
             // The user comes first, because a master may refuse writes until it has replicas.
-            self.set_replica_user(&mut connection, group).await?;
-            let mut held = StoredMarks::read(&mut connection, self).await?;
-            held.admit(&mut connection, (group, fence), &self.secret).await?;
-            // If the server refuses, the keys only take up space.
-            connection.ask(&[request(&["EVAL", FORGET_V1, "0"])]).await.map(drop)
+            requests.push(self.replica_user(group));
+            setup.held.admit(&mut connection, requests, (group, fence), &self.secret).await
         })
         .await
     }

@@ -1,7 +1,4 @@
 //! What the leader asks Redis servers, and makes them do.
-//!
-//! Calls that can be repeated use the kept connection to the server. The commands that make a
-//! server follow use one of their own, because WATCH is bound to its connection.
 
 use codis_conventions::info::client_field;
 use codis_conventions::server_errors::Condition;
@@ -11,19 +8,20 @@ use codis_conventions::connection;
 use codis_conventions::copies::ADMITTED;
 use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, ORDER_KEY, TICK_KEY, WAIT_KEY};
 use codis_problems::Problem;
-use codis_state::version::V5;
 use tokio::time::Instant;
 
 use crate::Unfit;
 use crate::moves::older_mover;
 use crate::redis::config_file;
 use crate::redis::copies::Copies;
+use crate::redis::follow::refuse_outranked;
 use crate::redis::marks::{self, COPIED, StoredMarks, TAKE_OVER, raise_marks, write_marks};
 use crate::redis::needed;
-use crate::redis::servers::{CALL_MAX, RedisServers, in_time};
-use crate::redis::settings::{LOGIN_USER, set, setting, transact};
+use crate::redis::servers::RedisServers;
+use crate::redis::settings::transact;
 use crate::redis::{CallError, CallResult, Client, Request, Value, request};
 use crate::server::{Guard, Marks, Observation, ProcessAt, Processes, ServerError, Servers};
+use crate::timeouts::Wait;
 
 /// What other groups have left on a server, and their proxies that still use it.
 #[derive(Debug, Default)]
@@ -63,7 +61,7 @@ impl RedisServers {
             let word = replicaof(&mut connection).await?;
             needed::check(connection, address, word).await
         };
-        in_time(address, "COMMAND", checked).await
+        self.in_time(address, "COMMAND", checked).await
     }
 
     /// Replaces everything that metadata groups have written with `marks`. A server that `follows`
@@ -75,14 +73,14 @@ impl RedisServers {
         marks: Marks,
     ) -> Result<(), ServerError> {
         if follows {
-            let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
-            let word = in_time(address, "COMMAND", replicaof(&mut connection)).await?;
+            let mut connection = self.in_time(address, "AUTH", self.connect(address)).await?;
+            let word = self.in_time(address, "COMMAND", replicaof(&mut connection)).await?;
             let stop = async {
                 let mut copies = Copies::read(&mut connection, self.seal()).await?;
                 config_file::prepare(&mut connection, &mut copies).await?;
                 connection.call(&[word, "NO", "ONE"]).await
             };
-            in_time(address, "REPLICAOF", stop).await?;
+            self.in_time(address, "REPLICAOF", stop).await?;
         }
         self.call(address, "EVAL", async |mut connection| {
             let mut copies = Copies::read(&mut connection, self.seal()).await?;
@@ -107,7 +105,7 @@ impl RedisServers {
         run_id: &str,
         guard: Guard,
     ) -> Result<(), ServerError> {
-        let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
+        let mut connection = self.in_time(address, "AUTH", self.connect(address)).await?;
         let refused = |why: &str| ServerError::Refused {
             address: address.into(),
             what: "FLUSHALL",
@@ -117,10 +115,10 @@ impl RedisServers {
             return Err(refused("it was restarted"));
         }
         let mut attempt = async |is_full: bool| {
-            let held = in_time(address, "WATCH", watch(&mut connection, self)).await?;
-            refuse_outranked(address, order_for(guard, &held), guard)?;
+            let held = self.in_time(address, "WATCH", watch(&mut connection, self)).await?;
+            refuse_outranked(address, &held, guard)?;
             let flush = vec![request(&["FLUSHALL"])];
-            in_time(address, "FLUSHALL", transact(&mut connection, flush, is_full)).await
+            self.in_time(address, "FLUSHALL", transact(&mut connection, flush, is_full)).await
         };
         let ran = match attempt(false).await {
             Err(ServerError::Refused { why, .. }) if Condition::OutOfMemory.is_in(&why) => {
@@ -138,7 +136,9 @@ impl Servers for RedisServers {
         match self.observe_once(address).await {
             // A restart breaks the kept connection. That says nothing about the server as it is
             // now.
-            Err(ServerError::Silent { .. }) if is_kept && began.elapsed() < CALL_MAX / 2 => {
+            Err(ServerError::Silent { .. })
+                if is_kept && began.elapsed() < Wait::Urgent.length() =>
+            {
                 self.observe_once(address).await
             }
             seen => seen,
@@ -160,67 +160,7 @@ impl Servers for RedisServers {
         master: Option<ProcessAt<'_>>,
         guard: Guard,
     ) -> Result<(), ServerError> {
-        let address = server.address;
-        let mut connection = in_time(address, "AUTH", self.connect(address)).await?;
-        server.ensure(&connection.run_id)?;
-        let word = in_time(address, "COMMAND", replicaof(&mut connection)).await?;
-        let limit = in_time(address, "CONFIG GET", setting(&mut connection, "maxmemory")).await?;
-        let has_config = limit.is_some();
-        // Redis resolves the name by itself, and keeps no answer.
-        let is_unresolved = |it: &ProcessAt<'_>| self.dialer.names().fails(it.address);
-        let last_address = match master.filter(is_unresolved).filter(|_| self.version() >= V5) {
-            Some(it) => in_time(it.address, "AUTH", self.kept(it.address)).await?.peer(),
-            None => None,
-        };
-        let link = last_address.map(|it| it.to_string()).or(master.map(|it| it.address.into()));
-        let mut rewrites = false;
-        let mut attempt = async |is_full: bool| {
-            let mut held = in_time(address, "WATCH", watch(&mut connection, self)).await?;
-            refuse_outranked(address, order_for(guard, &held), guard)?;
-            let login = match master {
-                Some(master) => self.credentials(&mut connection, master).await?,
-                None => None,
-            };
-            // Without CONFIG, a server follows with the login of its configuration file.
-            let login = has_config.then(|| login_requests(login, &self.password));
-            let change =
-                change_of_master(word, login.unwrap_or_default(), link.as_deref(), address)?;
-            let ran = async {
-                rewrites |=
-                    has_config && config_file::prepare(&mut connection, &mut held.copies).await?;
-                transact(&mut connection, change, is_full).await
-            };
-            in_time(address, "REPLICAOF", ran).await
-        };
-        let ran = match attempt(false).await {
-            Err(ServerError::Refused { why, .. })
-                if Condition::OutOfMemory.is_in(&why) && has_config =>
-            {
-                attempt(true).await?
-            }
-            ran => ran?,
-        };
-        if ran.is_none() {
-            let held = in_time(address, "GET", watch(&mut connection, self)).await?;
-            let held = order_for(guard, &held);
-            let (Guard::Exactly(order) | Guard::AtMost(order)) = guard;
-            return Err(ServerError::Outranked { address: address.to_owned(), held, order });
-        }
-        // A new master's file is rewritten when it is admitted. The change itself has succeeded,
-        // and later checks of the server finish what fails here.
-        let tidy = async {
-            let copies = Copies::read(&mut connection, self.seal()).await?;
-            let mut requests = copies.set(ADMITTED, None);
-            requests.push(request(&["ACL", "DELUSER", LOGIN_USER]));
-            connection.ask(&requests).await?;
-            if rewrites && master.is_some() {
-                let about = (address, "because it named another master or login");
-                config_file::rewrite(&mut connection, self.seal(), about).await?;
-            }
-            Ok(())
-        };
-        let _ = in_time(address, "CONFIG REWRITE", tidy).await;
-        Ok(())
+        self.change_master(server, master, guard).await
     }
 
     async fn forget_ticks(&self, address: &str) -> Result<(), ServerError> {
@@ -289,15 +229,6 @@ async fn watch(connection: &mut Client, servers: &RedisServers) -> CallResult<St
     StoredMarks::read(connection, servers).await
 }
 
-/// The order that a guard is compared with. Only its key shows that a replica has received data: a
-/// copy remains when the data is replaced.
-fn order_for(guard: Guard, held: &StoredMarks) -> u64 {
-    match guard {
-        Guard::Exactly(_) if !held.copies.is_master => held.keys[1],
-        _ => held.numbers()[1],
-    }
-}
-
 /// Whether an answer to COMMAND INFO describes every command.
 pub(crate) fn knows_all(about: &Value) -> bool {
     let is_known = |one: &Value| matches!(one, Value::Array(one) if !one.is_empty());
@@ -306,45 +237,13 @@ pub(crate) fn knows_all(about: &Value) -> bool {
 
 /// The server's name for REPLICAOF, which was SLAVEOF before Redis 5.0.
 pub(crate) async fn replicaof(connection: &mut Client) -> CallResult<&'static str> {
-    match connection.call(&["COMMAND", "INFO", "replicaof"]).await {
-        Ok(about) if !knows_all(&about) => Ok("SLAVEOF"),
-        Err(CallError::Lost(error)) => Err(error.into()),
-        _ => Ok("REPLICAOF"),
-    }
+    let about = connection.ask(&[request(&["COMMAND", "INFO", "replicaof"])]).await?.pop();
+    Ok(replicaof_in(&about.ok_or_else(CallError::odd)?))
 }
 
-fn refuse_outranked(address: &str, held: u64, guard: Guard) -> Result<(), ServerError> {
-    if guard.admits(held) {
-        return Ok(());
-    }
-    let (Guard::Exactly(order) | Guard::AtMost(order)) = guard;
-    Err(ServerError::Outranked { address: address.to_owned(), held, order })
-}
-
-/// Sets the login of a replica: a user, or else the servers' password. An empty password is set
-/// too, because a master without a password refuses a replica that sends one.
-fn login_requests(user: Option<(&str, String)>, password: &str) -> Vec<Request> {
-    match user {
-        Some((user, password)) => vec![set("masteruser", user), set("masterauth", &password)],
-        None => vec![set("masterauth", password)],
-    }
-}
-
-/// The transaction that changes which master a server follows.
-fn change_of_master(
-    word: &str,
-    mut login: Vec<Request>,
-    master: Option<&str>,
-    address: &str,
-) -> Result<Vec<Request>, ServerError> {
-    let Some(master) = master else { return Ok(vec![request(&[word, "NO", "ONE"])]) };
-    let (host, port) = host_and_port(master).ok_or_else(|| ServerError::Refused {
-        address: address.to_owned(),
-        what: "REPLICAOF",
-        why: format!("{master} is not an address that a server can follow"),
-    })?;
-    login.push(request(&[word, host, &port.to_string()]));
-    Ok(login)
+/// The same, from the reply to COMMAND INFO.
+pub(super) fn replicaof_in(about: &Value) -> &'static str {
+    if matches!(about, Value::Error(_)) || knows_all(about) { "REPLICAOF" } else { "SLAVEOF" }
 }
 
 /// Closes connections by their ids. Returns how many there were.

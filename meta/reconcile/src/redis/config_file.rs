@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use super::copies::Copies;
 use super::password::Logins;
 use super::settings::{self, LOGIN_USER};
+use super::setup::Setup;
 use super::{CallError, CallResult, Client, Request, Value, request};
 use codis_conventions::info::Info;
 use codis_problems::{Reason, reason};
@@ -122,13 +123,30 @@ pub(crate) async fn prepare(connection: &mut Client, copies: &mut Copies) -> Cal
     if !copies.has_file {
         return Ok(false);
     }
-    let login = match settings::master_user(connection).await?.as_deref() {
+    let user = settings::master_user(connection).await?;
+    let calls = calls(connection).await?;
+    record(connection, copies, user.as_deref(), &calls).await
+}
+
+/// The same for a server whose setup was just read. That usually needs no round trip.
+pub(super) async fn prepare_by(connection: &mut Client, setup: &mut Setup) -> CallResult<bool> {
+    let Setup { held, master_user, calls, .. } = setup;
+    Ok(held.copies.has_file
+        && record(connection, &mut held.copies, master_user.as_deref(), calls).await?)
+}
+
+async fn record(
+    connection: &mut Client,
+    copies: &mut Copies,
+    master_user: Option<&str>,
+    calls: &BTreeMap<String, u64>,
+) -> CallResult<bool> {
+    let login = match master_user {
         None | Some("") => Login::Default,
         Some(LOGIN_USER) => Login::Leaders,
         Some(_) => Login::Own,
     };
-    let calls = calls(connection).await?;
-    let rewrites = rewrites(&calls).unwrap_or(0);
+    let rewrites = rewrites(calls).unwrap_or(0);
     let known = Known {
         is_due: copies.get(DUE).is_some(),
         was_plain: copies.get(NO_MASTER) == Some(rewrites),

@@ -1,5 +1,6 @@
 //! Reads and writes the copies of marks on a server, see [`codis_conventions::copies`].
 
+use codis_client::good;
 use codis_conventions::copies::{FenceCopy, MarkCopy};
 use codis_conventions::info::Info;
 use codis_conventions::reserved::PREFIX;
@@ -55,24 +56,23 @@ impl Copies {
 
     /// Asks a server.
     pub(crate) async fn read(connection: &mut Client, secret: Option<&str>) -> CallResult<Self> {
-        Ok(Self::read_with(connection, secret, []).await?.0)
+        Ok(Self::read_between(connection, secret, Vec::new(), Vec::new()).await?.0)
     }
 
-    /// The same, together with `more` requests, which must succeed.
-    pub(crate) async fn read_with<const N: usize>(
+    /// The same in one pipeline with requests `before` and `after` it. Also returns their replies.
+    pub(crate) async fn read_between(
         connection: &mut Client,
         secret: Option<&str>,
-        more: [Request; N],
-    ) -> CallResult<(Self, [Value; N])> {
-        let mut all = vec![Self::question()];
-        all.extend(["server", "replication"].map(|section| request(&["INFO", section])));
-        all.extend(more);
-        let mut replies = connection.ask(&all).await?.into_iter();
-        let users = replies.next().ok_or_else(CallError::odd)?;
-        let mut replies: Vec<Value> = replies.map(codis_client::good).collect::<CallResult<_>>()?;
-        let info: Vec<String> = replies.drain(..2).map(Value::into_text).collect();
-        let more = replies.try_into().map_err(|_| CallError::odd())?;
-        Ok((Self::of(users, &Info::parse(&info.join("\n")), secret), more))
+        before: Vec<Request>,
+        after: Vec<Request>,
+    ) -> CallResult<(Self, Vec<Value>)> {
+        let sections = ["server", "replication"].map(|section| request(&["INFO", section]));
+        let (place, own) = (before.len(), [vec![Self::question()], sections.into()].concat());
+        let mut replies = connection.ask(&[before, own, after].concat()).await?;
+        let own = Vec::from_iter(replies.drain(place..place + 3)).try_into();
+        let [users, process, replication]: [Value; 3] = own.map_err(|_| CallError::odd())?;
+        let info = [good(process)?.into_text(), good(replication)?.into_text()].join("\n");
+        Ok((Self::of(users, &Info::parse(&info), secret), replies))
     }
 
     /// Whether the server can keep copies.
@@ -148,18 +148,31 @@ impl Copies {
     pub(crate) async fn write(
         &mut self,
         connection: &mut Client,
-        mut requests: Vec<Request>,
+        requests: Vec<Request>,
     ) -> CallResult<()> {
+        if !requests.is_empty() {
+            self.write_before(connection, requests, Vec::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// The same in one pipeline with requests `after` them. Returns the replies to those.
+    pub(crate) async fn write_before(
+        &mut self,
+        connection: &mut Client,
+        mut requests: Vec<Request>,
+        after: Vec<Request>,
+    ) -> CallResult<Vec<Value>> {
         if requests.is_empty() {
-            return Ok(());
+            return connection.ask(&after).await;
         }
         requests.push(Self::question());
-        self.users = match connection.calls(&requests).await {
-            Ok(mut replies) => replies.pop().and_then(own_users),
-            Err(CallError::Refused(_)) => None,
-            Err(lost) => return Err(lost),
-        };
-        Ok(())
+        let count = requests.len();
+        let mut replies = connection.ask(&[requests, after].concat()).await?;
+        let of_after = replies.split_off(count);
+        let is_refused = replies.iter().any(|reply| matches!(reply, Value::Error(_)));
+        self.users = replies.pop().and_then(own_users).filter(|_| !is_refused);
+        Ok(of_after)
     }
 }
 

@@ -4,6 +4,7 @@
 //! flush. A copy is written before its key. The keys remain, because transactions watch them,
 //! replicas inherit them, and older proxies and servers know nothing else.
 
+use codis_client::good;
 use codis_conventions::copies::ADMITTED;
 use codis_conventions::fence::{self, Fence};
 use codis_conventions::reserved::{FENCE_KEY, MOVER_KEY, ORDER_KEY};
@@ -16,8 +17,7 @@ use crate::redis::{CallError, CallResult, Client, Request, Value, request};
 
 /// Raises each key to at least its argument, and returns the resulting numbers. All have the
 /// format of the fence, see [`codis_conventions::fence`]. A value without a valid seal counts as 0,
-/// and the next round of [`crate::poll`] restores its number. With zeros as arguments, the script
-/// only reads.
+/// and the next round of [`crate::poll`] restores its number.
 ///
 /// What stands behind the fence's seal, see [`crate::redis::admission`], is preserved. The DEL is
 /// only for servers that are out of memory: a script that has written may continue to write.
@@ -85,31 +85,38 @@ pub(crate) struct StoredMarks {
 }
 
 impl StoredMarks {
-    /// From the copies, the numbers of the keys, and the value of the fence's key.
-    pub(crate) fn of(copies: Copies, keys: [u64; 3], fence: Value, secret: &str) -> Self {
-        let fence = fence.into_text();
-        let fence = Fence::parse(FENCE_KEY, &fence, secret);
+    /// The requests for the keys of [`COPIED`]. A server that pauses writes would run no script.
+    pub(crate) fn questions() -> [Request; 3] {
+        COPIED.map(|key| request(&["GET", key]))
+    }
+
+    /// From the copies, and the replies to [`Self::questions`]. A key that is hidden counts as 0.
+    pub(crate) fn of(copies: Copies, replies: &[Value; 3], servers: &RedisServers) -> Self {
+        let number = |at: usize| number_in(COPIED[at], &replies[at], servers.seal()).unwrap_or(0);
+        let fence = Fence::parse(FENCE_KEY, replies[0].text().unwrap_or_default(), &servers.secret);
         let beside = fence.map(|fence| (fence.run.to_owned(), fence.group)).unwrap_or_default();
-        Self { copies, keys, beside }
+        Self { copies, keys: std::array::from_fn(number), beside }
     }
 
     /// Asks a server.
     pub(crate) async fn read(connection: &mut Client, servers: &RedisServers) -> CallResult<Self> {
-        Ok(Self::read_after(connection, servers, request(&["EXISTS", FENCE_KEY])).await?.0)
+        Ok(Self::read_after(connection, servers, Vec::new()).await?.0)
     }
 
-    /// The same, together with a request that runs before the keys are read. Returns its reply too.
+    /// The same in one pipeline with requests `before` it. Also returns their replies.
     pub(crate) async fn read_after(
         connection: &mut Client,
         servers: &RedisServers,
-        first: Request,
-    ) -> CallResult<(Self, Value)> {
-        let script = raise_marks("", servers.seal(), &COPIED.map(|key| (key, 0)));
-        let more = [first, script, request(&["GET", FENCE_KEY])];
-        let (copies, [reply, keys, fence]) =
-            Copies::read_with(connection, servers.seal(), more).await?;
-        let keys = numbers(keys).ok_or_else(CallError::odd)?;
-        Ok((Self::of(copies, keys, fence, &servers.secret), reply))
+        before: Vec<Request>,
+    ) -> CallResult<(Self, Vec<Value>)> {
+        let (count, keys) = (before.len(), Self::questions().into());
+        let (copies, mut replies) =
+            Copies::read_between(connection, servers.seal(), before, keys).await?;
+        let keys: [Value; 3] = replies.split_off(count).try_into().map_err(|_| CallError::odd())?;
+        match keys.iter().find_map(why_hidden) {
+            Some(why) => Err(CallError::Refused(why.to_owned())),
+            None => Ok((Self::of(copies, &keys, servers), replies)),
+        }
     }
 
     /// The numbers of [`COPIED`]. A replica's keys overrule its copies, because a takeover of its
@@ -164,26 +171,49 @@ impl StoredMarks {
         Ok(())
     }
 
-    /// Admits the present run for `group`, and raises the fence to at least `fence`.
+    /// Admits the present run for `group`, and raises the fence to at least `fence`. The requests
+    /// `before` go in the same pipeline, and may fail.
     pub(crate) async fn admit(
         &mut self,
         connection: &mut Client,
+        mut before: Vec<Request>,
         (group, fence): (u32, u64),
         secret: &str,
     ) -> CallResult<()> {
         let fence = self.numbers()[0].max(fence);
         if self.copies.is_master {
-            let admitted = self.copies.set(ADMITTED, Some(group.into()));
-            let requests = [self.copies.raise(FENCE_KEY, fence), admitted].concat();
-            self.copies.write(connection, requests).await?;
+            before.extend(self.copies.raise(FENCE_KEY, fence));
+            before.extend(self.copies.set(ADMITTED, Some(group.into())));
         }
-        write_marks(connection, &self.admission(group, fence, secret)).await.map(drop)
+        let script = self.admission(group, fence, secret);
+        // If the server refuses, the keys of version 1 only take up space.
+        let scripts = vec![request(&["EVAL", FORGET_V1, "0"]), script.clone()];
+        let reply = self.copies.write_before(connection, before, scripts).await?.pop();
+        insist(connection, &script, reply).await.map(drop)
     }
 
     fn admission(&self, group: u32, fence: u64, secret: &str) -> Request {
         let (least, rest) = (fence.max(1).to_string(), fence::rest(&self.copies.run, group));
         request(&["EVAL", LET_IN, "1", FENCE_KEY, secret, &least, &rest])
     }
+}
+
+/// The error with which a server hides a mark. A client's script can give the key any type.
+pub(crate) fn why_hidden(reply: &Value) -> Option<&str> {
+    match reply {
+        Value::Error(why) if !why.starts_with("WRONGTYPE") => Some(why),
+        _ => None,
+    }
+}
+
+/// The number in the reply to GET of a mark, as [`raise_marks`] reads it. `None` if it is hidden.
+pub(crate) fn number_in(key: &str, reply: &Value, secret: Option<&str>) -> Option<u64> {
+    let text = reply.text().unwrap_or_default();
+    let number = match secret {
+        Some(secret) => Fence::parse(key, text, secret).map(|mark| mark.epoch),
+        None => text.split(|it: char| !it.is_ascii_digit()).next().and_then(|it| it.parse().ok()),
+    };
+    why_hidden(reply).is_none().then(|| number.unwrap_or(0))
 }
 
 /// Raises marks of a master, and their copies, to at least these numbers. Returns the resulting
@@ -196,19 +226,24 @@ pub(crate) async fn raise<const N: usize>(
     let mut copies = Copies::read(connection, secret).await?;
     // A replica must have only the marks of its master, even if it is writable.
     if !copies.is_master {
-        let read = raise_marks("", secret, &marks.map(|(name, _)| (name, 0)));
-        let held: [u64; N] = numbers(connection.call(&read).await?).ok_or_else(CallError::odd)?;
+        let replies = connection.ask(&marks.map(|(key, _)| request(&["GET", key]))).await?;
+        if let Some(why) = replies.iter().find_map(why_hidden) {
+            return Err(CallError::Refused(why.to_owned()));
+        }
+        let held: [u64; N] =
+            std::array::from_fn(|at| number_in(marks[at].0, &replies[at], secret).unwrap_or(0));
         return match held.iter().zip(marks).all(|(held, (_, least))| *held >= least) {
             true => Ok(held),
             false => Err(CallError::Refused("READONLY it is a replica".to_owned())),
         };
     }
     let requests = marks.iter().flat_map(|(name, least)| copies.raise(name, *least)).collect();
-    copies.write(connection, requests).await?;
     for (name, least) in &mut marks {
         *least = copies.get(name).unwrap_or(0).max(*least);
     }
-    match write_marks(connection, &raise_marks("", secret, &marks)).await {
+    let script = raise_marks("", secret, &marks);
+    let reply = copies.write_before(connection, requests, vec![script.clone()]).await?.pop();
+    match insist(connection, &script, reply).await {
         // Its disk is full. The keys follow when it can write again.
         Err(CallError::Refused(why))
             if Condition::CannotPersist.is_in(&why) && copies.are_kept() =>
@@ -251,16 +286,26 @@ pub(crate) fn raise_marks(before: &str, secret: Option<&str>, marks: &[(&str, u6
 }
 
 /// Runs a script that writes reserved keys.
+pub(crate) async fn write_marks(connection: &mut Client, script: &Request) -> CallResult<Value> {
+    let reply = connection.ask(std::slice::from_ref(script)).await?.pop();
+    insist(connection, script, reply).await
+}
+
+/// The result of such a script, whose first run has got this reply.
 ///
 /// Scripts cannot write while the server has fewer replicas than `min-replicas-to-write`, or after
 /// a snapshot has failed (`stop-writes-on-bgsave-error`). A new master has no replicas, because the
-/// others follow it only later. So these settings are off while the script runs, and no client's
-/// write can come in between.
-pub(crate) async fn write_marks(connection: &mut Client, script: &Request) -> CallResult<Value> {
+/// others follow it only later. So the script then runs again while these settings are off, and no
+/// client's write can come in between.
+pub(crate) async fn insist(
+    connection: &mut Client,
+    script: &Request,
+    reply: Option<Value>,
+) -> CallResult<Value> {
     // The old name of `min-replicas-to-write`, which all releases know.
     const OFF: [(&str, &str); 2] =
         [("min-slaves-to-write", "0"), ("stop-writes-on-bgsave-error", "no")];
-    let refused = match connection.call(script).await {
+    let refused = match good(reply.ok_or_else(CallError::odd)?) {
         Err(CallError::Refused(why))
             if Condition::NoReplicas.is_in(&why) || Condition::CannotPersist.is_in(&why) =>
         {
@@ -270,9 +315,9 @@ pub(crate) async fn write_marks(connection: &mut Client, script: &Request) -> Ca
     };
     let mut all = Vec::new();
     let mut again = Vec::new();
-    for (name, off) in OFF {
-        let known = connection.call(&["CONFIG", "GET", name]).await?.into_texts().pop();
-        let known = known.ok_or_else(|| CallError::Refused(refused.clone()))?;
+    let known = connection.calls(&OFF.map(|(name, _)| request(&["CONFIG", "GET", name]))).await?;
+    for ((name, off), known) in OFF.into_iter().zip(known) {
+        let known = known.into_texts().pop().ok_or_else(|| CallError::Refused(refused.clone()))?;
         all.push(request(&["CONFIG", "SET", name, off]));
         again.push(request(&["CONFIG", "SET", name, &known]));
     }

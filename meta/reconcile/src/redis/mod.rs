@@ -2,8 +2,8 @@
 //!
 //! [`RedisServers`](servers::RedisServers) keeps a connection to each server, and implements the
 //! traits of [`crate::server`]. A connection is [`proven`] before it is used. [`observe`] only
-//! reads. [`repair`], [`admission`] and [`commands`] change servers. Moves of slots have
-//! connections of their own.
+//! reads. [`repair`], [`admission`], [`follow`] and [`commands`] change servers. Moves of slots
+//! have connections of their own.
 //!
 //! The leader leaves traces on servers: its [`marks`] and their [`copies`], a few [`settings`], and
 //! in some cases a rewritten [`config_file`], which can override a [`password`]. [`needed`] lists
@@ -13,6 +13,7 @@ pub(super) mod admission;
 pub(super) mod commands;
 pub(super) mod config_file;
 pub(super) mod copies;
+mod follow;
 pub(super) mod marks;
 pub(super) mod needed;
 mod observe;
@@ -22,5 +23,6 @@ mod repair;
 mod saved_user;
 pub(super) mod servers;
 pub(super) mod settings;
+mod setup;
 
 pub(super) use codis_client::{CallError, CallResult, Client, Request, Value, request, resp};

@@ -1,21 +1,20 @@
 //! Reads the state of a server. Nothing here changes it.
 
-use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, RESERVED_KEYS, TICK_KEY};
+use codis_conventions::reserved::{ACKS_KEY, RESERVED_KEYS, TICK_KEY};
 use codis_conventions::server_errors::Condition;
 use codis_problems::reason;
 use codis_replication::payload;
 use codis_service::address::host_port;
 
-use super::admission::process_of;
 use super::commands::knows_all;
 use super::config_file::{self, DUE, REWRITTEN, STARTED_AS_REPLICA};
 use super::copies::Copies;
-use super::marks::{COPIED, StoredMarks, V1_KEYS, numbers, raise_marks};
+use super::marks::{StoredMarks, V1_KEYS, number_in, why_hidden};
 use super::password::Logins;
 use super::saved_user::{NOT_UNDONE, Saves};
 use super::servers::RedisServers;
 use super::settings::SYNC_FILES;
-use super::{CallError, CallResult, Client, Request, Value, request};
+use super::{CallError, CallResult, Client, Value, request};
 use crate::server::findings::Finding;
 use crate::server::settings::Settings;
 use crate::server::{Marks, Observation, ServerError};
@@ -46,19 +45,18 @@ impl RedisServers {
         }
     }
 
+    /// Usually one round trip. It runs no script, which would hang while the server pauses writes.
     async fn read(&self, connection: &mut Client) -> CallResult<Observation> {
-        // The scripts below would hang, and with them all other calls on this connection.
-        if process_of(connection).await?.shutdown_in_ms.is_some() {
-            return Err(std::io::Error::other(reason!(ShuttingDown {})).into());
-        }
+        let [fence, order, mover] = StoredMarks::questions();
         // A server that wants a password answers more than ten arguments with a protocol error,
         // which would hide the reason. So some questions are two requests.
-        let questions = [
+        let mut questions = vec![
             Copies::question(),
             request(&["INFO"]),
-            raise_marks("", self.seal(), &COPIED.map(|key| (key, 0))),
-            raise_marks("", self.seal(), &[(TICK_KEY, 0)]),
-            request(&["GET", FENCE_KEY]),
+            fence,
+            order,
+            mover,
+            request(&["GET", TICK_KEY]),
             request(&["GET", ACKS_KEY]),
             request(&[&["EXISTS"], &RESERVED_KEYS[..]].concat()),
             request(&[&["EXISTS"], &V1_KEYS[..]].concat()),
@@ -66,11 +64,21 @@ impl RedisServers {
             request(&["COMMAND", "INFO", "slotsmgrttagone", "slotsrestore"]),
             request(&["DUMP", TICK_KEY]),
         ];
-        let replies = connection.ask(&questions).await?;
-        let replies: [Value; 11] = replies.try_into().map_err(|_| CallError::odd())?;
-        let [users, info, marks, tick, fence, acks, reserved, of_v1, name, codis, dump] = replies;
+        let count = questions.len();
+        questions.extend(Settings::names().map(|name| request(&["CONFIG", "GET", name])));
+        questions.extend(Logins::questions().into_iter().chain([Saves::question()]));
+        let mut replies = connection.ask(&questions).await?;
+        let of_settings = replies.split_off(count);
+        let replies: [Value; 12] = replies.try_into().map_err(|_| CallError::odd())?;
+        let [users, info, fence, order, mover, tick, acks, reserved, of_v1, name, codis, dump] =
+            replies;
         let mut seen = Observation::of_info(&codis_client::good(info)?.into_text());
-        if matches!(&marks, Value::Error(why) if Condition::MasterDown.is_in(why)) {
+        if seen.shuts_down() {
+            return Err(std::io::Error::other(reason!(ShuttingDown {})).into());
+        }
+        let keys = [fence, order, mover];
+        let hidden = keys.iter().find_map(why_hidden);
+        if hidden.is_some_and(|why| Condition::MasterDown.is_in(why)) {
             seen.findings.insert(Finding::RefusesStaleReads);
         }
         let has_tick_key = matches!(dump, Value::Bytes(_));
@@ -80,23 +88,24 @@ impl RedisServers {
             dump => Some(dump),
         };
         // A server may begin or finish loading between two replies. Its data is then unknown.
-        let marks = numbers(marks).zip(numbers(tick)).filter(|_| !seen.is_loading());
-        let (keys, [tick]) = marks.unwrap_or_default();
-        let copies = Copies::of(users, &seen.info, self.seal());
-        let held = StoredMarks::of(copies, keys, fence, &self.secret);
+        let tick = number_in(TICK_KEY, &tick, self.seal());
+        let has_keys = hidden.is_none() && tick.is_some() && !seen.is_loading();
+        let tick = tick.filter(|_| has_keys).unwrap_or(0);
+        let keys = if has_keys { keys } else { [Value::Nil, Value::Nil, Value::Nil] };
+        let held = StoredMarks::of(Copies::of(users, &seen.info, self.seal()), &keys, self);
         // Only its keys show what data a replica has received.
-        let [fence, order, _] = if held.copies.is_master { held.numbers() } else { keys };
-        let logins = read_settings(connection, &mut seen, &held.copies).await?;
+        let [fence, order, _] = if held.copies.is_master { held.numbers() } else { held.keys };
+        let logins = note_settings(&mut seen, &held.copies, of_settings)?;
         note_sentinels(connection, &mut seen).await?;
         note_refused_writes(connection, &mut seen).await?;
-        seen.findings.extend(self.findings(&held, &logins, marks.is_some()));
+        seen.findings.extend(self.findings(&held, &logins, has_keys));
         let count = |reply: Value| reply.integer().and_then(|count| u64::try_from(count).ok());
         Ok(Observation {
             peer: connection.peer(),
             dump_format: dump.and_then(Value::into_bytes).as_deref().and_then(payload::version),
-            marks: marks.map(|_| Marks { fence, order }),
+            marks: has_keys.then_some(Marks { fence, order }),
             tick,
-            has_foreign_tick: has_tick_key && tick == 0 && marks.is_some(),
+            has_foreign_tick: has_tick_key && tick == 0 && has_keys,
             acks: count(acks).unwrap_or(0),
             is_admitted: self.is_v1() || held.admitted().is_some(),
             group: held.fence().group,
@@ -158,24 +167,21 @@ async fn note_sentinels(connection: &mut Client, seen: &mut Observation) -> Call
 }
 
 /// Adds the settings that matter to `seen`, and returns those of logins.
-async fn read_settings(
-    connection: &mut Client,
+fn note_settings(
     seen: &mut Observation,
     copies: &Copies,
+    mut answers: Vec<Value>,
 ) -> CallResult<Logins> {
-    let wanted = Settings::wanted(&seen.info);
-    let questions = wanted.iter().map(|name| request(&["CONFIG", "GET", name]));
-    let may_have_user = copies.is_master && copies.are_kept();
-    let questions = questions.chain(Logins::questions()).chain(may_have_user.then(Saves::question));
-    let mut answers = connection.ask(&questions.collect::<Vec<Request>>()).await?;
-    let saves = answers.pop_if(|_| may_have_user);
-    let logins = Logins::of(answers.split_off(wanted.len()))?;
+    let saves = answers.pop().filter(|_| copies.is_master && copies.are_kept());
+    let logins = Logins::of(answers.split_off(Settings::names().count()))?;
     if let Some(saves) = saves.map(|reply| Saves::of(reply, &logins)) {
         let may_be_hidden = saves.was_reset && (copies.has_file || logins.has_acl_file);
         seen.findings.extend(saves.need_repair(copies).then_some(Finding::UserSaved));
         seen.findings.extend(may_be_hidden.then_some(Finding::SavesForgotten));
     }
-    for (name, value) in answers.into_iter().flat_map(Value::into_fields) {
+    let wanted = Settings::wanted(&seen.info);
+    let answers = Settings::names().zip(answers).filter(|(name, _)| wanted.contains(name));
+    for (name, value) in answers.flat_map(|(_, answer)| answer.into_fields()) {
         seen.settings.add(&name, &value);
     }
     Ok(logins)

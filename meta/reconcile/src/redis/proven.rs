@@ -11,14 +11,16 @@ use codis_conventions::fence::Fence;
 use codis_conventions::info::Info;
 use codis_conventions::reserved::FENCE_KEY;
 use codis_problems::reason;
+use tokio::time::Instant;
 
 use super::copies::Copies;
-use super::servers::{CALL_MAX, Expected, RedisServers};
+use super::servers::{Expected, RedisServers};
 use super::{CallError, CallResult, Client, Request, Value, request};
 use crate::leader::member::Member;
 use crate::server::proof::{self, Credentials};
 use crate::server::settings::ANNOUNCED;
 use crate::server::{ProcessAt, ServerError, master_address};
+use crate::timeouts::Wait;
 
 /// A connection to one process, which is not known to be another server.
 #[derive(Debug)]
@@ -52,8 +54,8 @@ impl Proven {
     }
 }
 
-/// An error for which [`super::servers::in_time`] returns `error`.
-fn carrying(error: ServerError) -> CallError {
+/// An error for which [`RedisServers::in_time`] returns `error`.
+pub(super) fn carrying(error: ServerError) -> CallError {
     io::Error::other(error).into()
 }
 
@@ -75,12 +77,19 @@ impl RedisServers {
 
     async fn log_in(&self, address: &str, first: Vec<Request>) -> CallResult<(Client, Vec<Value>)> {
         let login = Login::with_password(&self.password);
-        match codis_client::connect_and_ask(&self.dialer, address, (&login, first), CALL_MAX).await
-        {
-            Err(ConnectError::Timeout) => Err(io::Error::other(reason!(ConnectTimeout {})).into()),
-            connected => Ok(connected
-                .map(|(socket, replies)| (Client::new(socket).of_user(self.user()), replies))?),
+        let (contact, began) = (self.timeouts.contact(address), Instant::now());
+        let (work, first) = (Wait::Usual.length(), (&login, first));
+        let connected =
+            codis_client::connect_and_ask(&self.dialer, address, first, contact.timeout(work));
+        let (socket, replies) = match connected.await {
+            Err(ConnectError::Timeout) => Err(io::Error::other(reason!(ConnectTimeout {})))?,
+            connected => connected?,
+        };
+        if !replies.is_empty() {
+            // It has taken at least two round trips.
+            contact.note(began.elapsed() / 2);
         }
+        Ok((Client::new(socket).of_user(self.user()).timed(contact, work), replies))
     }
 
     /// Completes the proof of a connection, as far as that is possible now.

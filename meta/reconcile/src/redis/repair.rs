@@ -8,7 +8,7 @@ use super::config_file::{self, REWRITTEN};
 use super::copies::Copies;
 use super::marks::StoredMarks;
 use super::password::Logins;
-use super::servers::{Kept, RedisServers, in_time};
+use super::servers::{Kept, RedisServers};
 use super::settings::{
     READ_ONLY, STALE_DATA, SUBSCRIBERS, SYNC_FILES, forget_login_of_master, renew_login,
 };
@@ -31,7 +31,7 @@ impl RedisServers {
             let mut connection = self.without_password().connect(address).await?;
             self.run_repair(&mut connection, address, repair).await
         };
-        let is_done = in_time(address, "ACL SETUSER", open).await?;
+        let is_done = self.in_time(address, "ACL SETUSER", open).await?;
         if is_done {
             // The kept connection would hide that new ones are refused.
             self.forget(address);
@@ -57,7 +57,7 @@ impl RedisServers {
                 if let Some(group) = held.admitted()
                     && held.copies.is_of_other_password(ADMITTED)
                 {
-                    self.set_replica_user(to, group).await?;
+                    to.ask(&[self.replica_user(group)]).await?;
                     renew_login(to, &self.password).await?;
                 }
                 let requests = held.copy_requests();

@@ -11,7 +11,8 @@ use codis_conventions::info::Info;
 
 use super::copies::Copies;
 use super::password::Logins;
-use super::settings::{self, LOGIN_USER, has_login_user};
+use super::settings::{self, LOGIN_USER};
+use super::setup::Setup;
 use super::{CallError, CallResult, Client, Request, Value, request};
 
 /// After this many saves, the file was known to lack the user, or to have it disabled.
@@ -69,15 +70,12 @@ impl Saves {
     }
 }
 
-/// Must be called before a master gets the user. The saves until then have not included it.
-pub(crate) async fn note_harmless(connection: &mut Client, secret: Option<&str>) -> CallResult<()> {
-    let count = Saves::read(connection).await?.count;
-    if count == 0 || has_login_user(connection).await? != Some(false) {
-        return Ok(());
+/// The requests to send before a master gets the user. The saves until then have not included it.
+pub(super) fn note_harmless(Setup { held, saves, has_login_user, .. }: &Setup) -> Vec<Request> {
+    match saves.count > 0 && *has_login_user == Some(false) {
+        true => held.copies.set(HARMLESS, Some(saves.count)),
+        false => Vec::new(),
     }
-    let mut copies = Copies::read(connection, secret).await?;
-    let mark = copies.set(HARMLESS, Some(count));
-    copies.write(connection, mark).await
 }
 
 /// Saves again, without what the leader has changed. All requests are sent together, so that these

@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use codis_client::Dialer;
 use codis_conventions::fence::secret_of;
@@ -15,15 +14,12 @@ use codis_problems::{Reason, reason};
 use codis_state::version::{V1, VERSION};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
-use tokio::time::timeout;
 
 use super::proven::Proven;
 use super::{CallError, CallResult};
 use crate::server::ServerError;
+use crate::timeouts::{Timeouts, Wait};
 use codis_raft::node::{Node, Standing};
-
-/// The time limit for one call, including the time to connect.
-pub(crate) const CALL_MAX: Duration = Duration::from_secs(1);
 
 /// The kept connection to a server, for the duration of a call.
 pub(crate) type Kept = OwnedMutexGuard<Proven>;
@@ -47,6 +43,7 @@ pub(crate) struct RedisServers {
     standing: Option<watch::Receiver<Standing>>,
     pub(super) expected: Expected,
     pub(super) dialer: Dialer,
+    pub(super) timeouts: Arc<Timeouts>,
     connections: Mutex<HashMap<String, Arc<AsyncMutex<Proven>>>>,
 }
 
@@ -54,8 +51,9 @@ impl RedisServers {
     /// `password` is empty if the servers have none.
     pub(crate) fn new(password: String) -> Self {
         let secret = secret_of(&password);
-        let (dialer, connections) = Default::default();
-        Self { password, secret, standing: None, expected: Expected::Any, dialer, connections }
+        let (dialer, timeouts, connections) = Default::default();
+        let expected = Expected::Any;
+        Self { password, secret, standing: None, expected, dialer, timeouts, connections }
     }
 
     /// The same servers, as the state of a member knows them.
@@ -100,6 +98,7 @@ impl RedisServers {
         Self {
             expected,
             secret,
+            timeouts: Arc::clone(&self.timeouts),
             ..Self::new(String::new()).through(self.dialer.clone().with_user(""))
         }
     }
@@ -136,11 +135,23 @@ impl RedisServers {
         what: &'static str,
         call: impl FnOnce(Kept) -> F,
     ) -> Result<T, ServerError> {
-        let result = in_time(address, what, async { call(self.kept(address).await?).await }).await;
+        let call = async { call(self.kept(address).await?).await };
+        let result = self.in_time(address, what, call).await;
         if result.is_err() {
             self.forget(address);
         }
         result
+    }
+
+    /// Waits for a call while its server answers, and explains its failure.
+    pub(crate) fn in_time<T>(
+        &self,
+        address: &str,
+        what: &'static str,
+        call: impl Future<Output = CallResult<T>>,
+    ) -> impl Future<Output = Result<T, ServerError>> {
+        let result = self.timeouts.unless_silent(address, Wait::Usual, call);
+        async move { result.await?.map_err(|error| explain(address.to_owned(), what, error)) }
     }
 }
 
@@ -153,22 +164,13 @@ fn with_advice(reason: String) -> String {
     }
 }
 
-/// Waits for a call, and explains its failure.
-pub(crate) async fn in_time<T>(
-    address: &str,
-    what: &'static str,
-    call: impl Future<Output = CallResult<T>>,
-) -> Result<T, ServerError> {
-    let address = address.to_owned();
-    match timeout(CALL_MAX, call).await {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(CallError::Refused(words))) => {
-            let why = with_advice(words);
-            Err(ServerError::Refused { address, what, why })
+fn explain(address: String, what: &'static str, error: CallError) -> ServerError {
+    match error {
+        CallError::Refused(words) => {
+            ServerError::Refused { address, what, why: with_advice(words) }
         }
-        Ok(Err(CallError::Lost(error))) => Err(error
+        CallError::Lost(error) => error
             .downcast()
-            .unwrap_or_else(|error| ServerError::Silent { address, why: Reason::from(&error) })),
-        Err(_) => Err(ServerError::Silent { address, why: Reason::timeout(CALL_MAX) }),
+            .unwrap_or_else(|error| ServerError::Silent { address, why: Reason::from(&error) }),
     }
 }

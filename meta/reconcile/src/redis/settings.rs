@@ -201,11 +201,18 @@ pub(crate) async fn renew_login(connection: &mut Client, password: &str) -> Call
 /// A server's setting `masteruser`, or an empty text if that is the user of the ordinary login.
 /// `None` if it has no such setting, or does not say.
 pub(crate) async fn master_user(connection: &mut Client) -> CallResult<Option<String>> {
-    let user = setting(connection, "masteruser").await?;
-    Ok(user.map(|user| if user == connection.user() { String::new() } else { user }))
+    let reply = connection.ask(&[request(&["CONFIG", "GET", "masteruser"])]).await?.pop();
+    Ok(reply.and_then(|reply| master_user_in(reply, connection)))
 }
 
-fn ordinary_login(connection: &Client, password: &str) -> [Request; 2] {
+/// The same, from the reply to CONFIG GET.
+pub(crate) fn master_user_in(reply: Value, connection: &Client) -> Option<String> {
+    let user = reply.into_texts().into_iter().nth(1)?;
+    Some(if user == connection.user() { String::new() } else { user })
+}
+
+/// The requests that give a server the ordinary login.
+pub(crate) fn ordinary_login(connection: &Client, password: &str) -> [Request; 2] {
     [set("masteruser", connection.user()), set("masterauth", password)]
 }
 
@@ -219,13 +226,22 @@ async fn set_ordinary_login(connection: &mut Client, password: &str) -> CallResu
 
 /// Whether [`LOGIN_USER`] can log in. `None` if the server does not support users, or does not say.
 pub(crate) async fn has_login_user(connection: &mut Client) -> CallResult<Option<bool>> {
-    match connection.call(&["ACL", "GETUSER", LOGIN_USER]).await {
-        // Its flags come first.
-        Ok(user) => {
-            let flags = user.into_items().and_then(|fields| fields.into_iter().nth(1));
-            Ok(Some(flags.into_iter().flat_map(Value::into_texts).any(|flag| flag == "on")))
+    let reply = connection.ask(&[request(&["ACL", "GETUSER", LOGIN_USER])]).await?.pop();
+    Ok(reply.as_ref().and_then(is_user_on))
+}
+
+/// The same, from the reply to ACL GETUSER.
+pub(crate) fn is_user_on(reply: &Value) -> Option<bool> {
+    (!matches!(reply, Value::Error(_))).then(|| user_has(reply, "flags", "on"))
+}
+
+/// Whether a list in the reply to ACL GETUSER has this item.
+pub(crate) fn user_has(reply: &Value, list: &str, item: &str) -> bool {
+    let Value::Array(fields) = reply else { return false };
+    fields.chunks_exact(2).any(|pair| match pair {
+        [name, Value::Array(items)] if name.text() == Some(list) => {
+            items.iter().any(|one| one.text() == Some(item))
         }
-        Err(CallError::Refused(_)) => Ok(None),
-        Err(lost) => Err(lost),
-    }
+        _ => false,
+    })
 }

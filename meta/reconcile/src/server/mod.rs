@@ -22,6 +22,8 @@ use codis_conventions::connection;
 use codis_conventions::info::client_field;
 use codis_problems::{Reason, reason};
 
+use crate::timeouts::Timeouts;
+
 pub use observation::{Observation, info_of};
 pub(crate) use observation::{is_incomplete, master_address};
 pub use polled::{Lag, Polled};
@@ -232,8 +234,9 @@ impl<T, F: Future<Output = Result<T, ServerError>> + Send> Reply<T> for F {}
 
 /// The Redis servers of the product, by address.
 ///
-/// Each call ends within about a second. Dropping a call does not cancel it: the server may still
-/// run a command that it has received. No call uses a process that fails the [`proof`].
+/// A call fails when its server has been silent for about a second. Dropping a call does not cancel
+/// it: the server may still run a command that it has received. No call uses a process that fails
+/// the [`proof`].
 pub trait Servers: Send + Sync + 'static {
     /// Reads the state of a server, and changes nothing. One that shuts down counts as silent.
     fn observe(&self, address: &str) -> impl Reply<Observation>;
@@ -269,8 +272,11 @@ pub trait Servers: Send + Sync + 'static {
 
 /// What the supervision of masters needs. See [`crate::failover`].
 pub trait Masters: Servers {
-    /// Checks a master, for at most half a second. `raise` is a run id and a number: the master's
-    /// tick is raised to that number if the server is in that run.
+    /// Where every reply is recorded.
+    fn timeouts(&self) -> &Timeouts;
+
+    /// Checks a master, which may be silent for half a second. `raise` is a run id and a number:
+    /// the master's tick is raised to that number if the server is in that run.
     fn check_health(
         &self,
         address: &str,

@@ -21,7 +21,7 @@ pub(crate) const SUBSCRIBERS_MAX: &str = "pubsub 1073741824 0 0";
 const EMPTY: &str = "\"\"";
 
 section! {
-    /// A setting is `None` if there was no reason to ask for it, or if CONFIG is renamed.
+    /// A setting is `None` if it does not matter for this server, or if CONFIG is renamed.
     Settings {
         save_points: String = "save",
         stops_on_failed_save: bool = "stop-writes-on-bgsave-error",
@@ -46,12 +46,20 @@ section! {
 }
 
 impl Settings {
-    /// The settings to ask a server for, by its INFO.
-    pub(crate) fn wanted(
-        Info { replication, persistence, memory, .. }: &Info,
-    ) -> Vec<&'static str> {
+    /// The settings to ask a server for.
+    pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+        Self::table(&Info::default()).into_iter().map(|(name, _)| name)
+    }
+
+    /// Those that matter for a server with this INFO.
+    pub(crate) fn wanted(info: &Info) -> Vec<&'static str> {
+        let all = Self::table(info).into_iter();
+        all.filter_map(|(name, is_wanted)| is_wanted.then_some(name)).collect()
+    }
+
+    fn table(Info { replication, persistence, memory, .. }: &Info) -> [(&'static str, bool); 13] {
         let lacks_aof = persistence.has_aof == Some(false);
-        let all = [
+        [
             ("save", true),
             ("stop-writes-on-bgsave-error", persistence.is_last_save_ok == Some(false)),
             ("rdb-del-sync-files", lacks_aof),
@@ -65,8 +73,7 @@ impl Settings {
             ("proc-title-template", true),
             (REPLIES_MAX, true),
             (CLIENTS_MAX, true),
-        ];
-        all.into_iter().filter_map(|(name, is_wanted)| is_wanted.then_some(name)).collect()
+        ]
     }
 
     /// Records a reply to CONFIG GET.

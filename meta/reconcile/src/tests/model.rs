@@ -23,10 +23,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::model_history::Write;
 use super::model_server::{Kept, ModelServer};
-use crate::ProcessAt;
 use crate::server::{
     Guard, HealthCheck, Marks, Masters, Observation, Processes, Repair, ServerError, Servers,
 };
+use crate::{ProcessAt, Timeouts};
 
 /// The processes of copied proxies have numbers above this.
 pub(super) const COPIES_FROM: u64 = 1 << 32;
@@ -74,6 +74,8 @@ pub(super) struct World {
     pub(super) broken: Broken,
     /// How long a proxy pauses between its writes.
     pub(super) pace: Duration,
+    /// How long each message is on its way at least.
+    pub(super) distance: Duration,
     /// After which time dead servers are restarted.
     pub(super) downtime: Duration,
     /// Writes are acknowledged when a replica has them.
@@ -122,6 +124,7 @@ impl World {
             calm: false,
             broken: Broken::Nothing,
             pace: Duration::from_millis(2),
+            distance: Duration::ZERO,
             downtime: Duration::from_secs(8),
             waits_for_replica: false,
             late: None,
@@ -177,7 +180,7 @@ impl World {
     /// The duration of an operation: usually short, sometimes very long.
     fn delay(&mut self) -> Duration {
         let rare = !self.calm && self.random.u32(0..100) < 3;
-        Duration::from_millis(self.random.u64(0..if rare { 4000 } else { 4 }))
+        self.distance + Duration::from_millis(self.random.u64(0..if rare { 4000 } else { 4 }))
     }
 
     /// Someone promotes a replica by hand, without the metadata group.
@@ -330,9 +333,14 @@ pub(super) async fn thawed(world: &Shared, address: &str) {
 pub(super) struct ModelServers {
     pub(super) world: Shared,
     pub(super) leader: u64,
+    timeouts: Timeouts,
 }
 
 impl ModelServers {
+    pub(super) fn new(world: &Shared, leader: u64) -> Self {
+        Self { world: Arc::clone(world), leader, timeouts: Timeouts::default() }
+    }
+
     /// Sends a command. It runs when it arrives, even if the sender has gone.
     async fn send<T: Send + 'static>(
         &self,
@@ -373,10 +381,13 @@ impl ModelServers {
         });
         let silent =
             || ServerError::Silent { address: address.to_owned(), why: Reason::quote("a model") };
-        timeout(Duration::from_secs(1), answered)
-            .await
-            .map_err(|_| silent())?
-            .map_err(|_| silent())?
+        let (contact, sent) = (self.timeouts.contact(address), Instant::now());
+        let answer = timeout(contact.timeout(Duration::from_secs(1)), answered).await;
+        let answer = answer.map_err(|_| silent())?.map_err(|_| silent())?;
+        if !matches!(answer, Err(ServerError::Silent { .. })) {
+            contact.note(sent.elapsed());
+        }
+        answer
     }
 }
 
@@ -469,7 +480,7 @@ impl Servers for ModelServers {
         // Some commands arrive when their sender has given up, and has perhaps been replaced.
         let late = if obeys { self.world.lock().random.u64(0..40) } else { u64::MAX };
         if late < 20 {
-            let late_servers = Self { world: Arc::clone(&self.world), leader: self.leader };
+            let late_servers = Self::new(&self.world, self.leader);
             let to = address.to_owned();
             tokio::spawn(async move {
                 sleep(Duration::from_secs(late)).await;
@@ -531,6 +542,10 @@ impl Servers for ModelServers {
 }
 
 impl Masters for ModelServers {
+    fn timeouts(&self) -> &Timeouts {
+        &self.timeouts
+    }
+
     async fn check_health(&self, address: &str, raise: Option<(&str, u64)>) -> HealthCheck {
         if !self.accepts(address).await {
             return HealthCheck::Refused;

@@ -117,7 +117,7 @@ pub(super) fn change_leader(world: &Shared, leaders: &mut Vec<JoinHandle<()>>) {
         world.leader
     };
     let member = ModelMember { world: Arc::clone(world), id };
-    let servers = ModelServers { world: Arc::clone(world), leader: id };
+    let servers = ModelServers::new(world, id);
     let context = Arc::new(Context::new(member, servers, Dialer::default()));
     let (world, told) = (Arc::clone(world), Arc::clone(&context));
     leaders.push(tokio::spawn(async move {

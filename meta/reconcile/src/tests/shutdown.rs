@@ -44,7 +44,11 @@ async fn simulate(seed: u64, broken: Broken) -> (bool, Vec<u64>) {
         // A real master waits for this.
         let has_all = world.servers[replica].history.len() >= world.servers[master].history.len();
         match has_all && world.random.bool() {
-            true => world.kill(master),
+            true => {
+                // A failover does not wait for a replica that is slow too, and may lose writes.
+                world.calm = true;
+                world.kill(master);
+            }
             false => world.shut_down(master, false),
         }
         world.group().servers[0].address != master

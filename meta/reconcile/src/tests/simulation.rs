@@ -77,7 +77,7 @@ fn change_leader(world: &Shared, leaders: &mut Vec<JoinHandle<()>>) {
         world.leader
     };
     let member = ModelMember { world: Arc::clone(world), id };
-    let servers = ModelServers { world: Arc::clone(world), leader: id };
+    let servers = ModelServers::new(world, id);
     let context = Arc::new(Context::new(member.clone(), servers, Dialer::default()));
     leaders.push(tokio::spawn(async move {
         tokio::join!(leader::lead(&context, id), run_mover(member, &context.exclusion));

@@ -1,13 +1,13 @@
 //! Single commands on real servers.
 
 use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, RESERVED_KEYS, TICK_KEY};
-use codis_testbed::{Redis, RedisOptions};
+use codis_testbed::{Redis, RedisOptions, Relay};
 
 use super::fixture::{is_linked, is_master, number_at, redis, replicate};
 use crate::ProcessAt;
 use crate::redis::marks::V1_KEYS;
 use crate::redis::servers::RedisServers;
-use crate::server::{Guard, Marks, Masters, ServerError, Servers};
+use crate::server::{Guard, HealthCheck, Marks, Masters, ServerError, Servers};
 
 #[tokio::test]
 async fn marks_never_decrease() {
@@ -216,4 +216,30 @@ async fn the_observer_changes_nothing_on_a_server_that_needs_repairs() {
     assert_eq!(setup(), before);
     assert!(servers.poll(&address).await.expect("it answers").marks.is_some());
     assert!(setup().iter().zip(before).all(|(after, before)| *after != before));
+}
+
+#[tokio::test]
+async fn calls_that_wait_for_each_other_succeed_on_a_distant_server() {
+    let server = redis();
+    let relay = Relay::distant(&server.address(), std::time::Duration::from_millis(200));
+    let (servers, address) = (RedisServers::new(String::new()), relay.address());
+    let raise = |order| servers.raise(&address, Marks { fence: 1, order });
+    raise(1).await.expect("it answers");
+    let (raised, check) = tokio::join!(
+        biased;
+        futures_util::future::try_join_all((2..6).map(raise)),
+        servers.check_health(&address, None)
+    );
+    assert_eq!(raised.map(|all| all[3].order), Ok(5));
+    assert!(matches!(check, HealthCheck::Answers { .. }), "{check:?}");
+}
+
+#[tokio::test]
+async fn a_server_that_pauses_writes_can_be_observed() {
+    let server = redis();
+    let (servers, address) = (RedisServers::new(String::new()), server.address());
+    let marks = Marks { fence: 3, order: 4 };
+    servers.raise(&address, marks).await.expect("it answers");
+    assert!(server.client().run("CLIENT PAUSE 600000 WRITE").error().is_none());
+    assert_eq!(servers.observe(&address).await.expect("it answers").marks, Some(marks));
 }

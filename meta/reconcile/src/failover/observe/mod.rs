@@ -15,18 +15,18 @@ mod steps;
 
 use std::time::Duration;
 
-use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 use codis_state::identity::twins;
 use futures_util::future::join_all;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::group::Group;
 use super::memory::Master;
 use crate::Context;
 use crate::leader::member::{Lost, Member};
 use crate::server::identity::{self, Doubt};
-use crate::server::{HealthCheck, Masters, ServerError};
+use crate::server::{HealthCheck, Masters};
+use crate::timeouts::Wait;
 use codis_raft::node::unix_ms;
 
 pub(crate) use facts::{Answer, Decided, Facts, Question, Reach};
@@ -34,9 +34,6 @@ pub(crate) use reports::{Reports, Vote, Votes};
 
 /// How often the tick is raised.
 const TICK_EVERY: Duration = Duration::from_secs(1);
-
-/// How long the servers of a group may take to answer while clients wait for a master.
-pub(crate) const HURRY: Duration = Duration::from_millis(500);
 
 /// The result of a master's health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +113,8 @@ pub(super) async fn answer<M: Member, S: Masters>(
         Question::Server(address) => facts.add(&address, servers.observe(&address).await),
         Question::Info(address) => facts.info = Some(servers.info(&address).await),
         Question::Servers(addresses) => {
-            let asked = addresses.iter().map(|address| observe_within(context, address, HURRY));
+            let asked =
+                addresses.iter().map(|address| observe_within(context, address, Wait::Urgent));
             let answers = join_all(asked).await;
             facts.servers.extend(addresses.into_iter().zip(answers));
         }
@@ -162,14 +160,11 @@ pub(super) async fn answer<M: Member, S: Masters>(
     Ok(())
 }
 
-/// Reads the state of a server, for at most `limit`.
+/// Reads the state of a server, unless it is silent for too long.
 async fn observe_within<M, S: Masters>(
     context: &Context<M, S>,
     address: &str,
-    limit: Duration,
+    wait: Wait,
 ) -> Answer {
-    timeout(limit, context.servers.observe(address)).await.unwrap_or_else(|_| {
-        let why = Reason::timeout(limit);
-        Err(ServerError::Silent { address: address.to_owned(), why })
-    })
+    context.servers.timeouts().within(address, wait, context.servers.observe(address)).await
 }

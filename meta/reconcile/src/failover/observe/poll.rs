@@ -28,10 +28,10 @@ use crate::failover::inquiry;
 use crate::leader::handle::addresses;
 use crate::leader::member::{Lost, Member};
 use crate::leader::problems::About;
-use crate::redis::servers::CALL_MAX;
 use crate::server::findings::Finding;
 use crate::server::problems;
 use crate::server::{Masters, Polled};
+use crate::timeouts::Wait;
 
 /// How often every server is polled. A round never begins before the previous one has ended.
 const EVERY: Duration = Duration::from_secs(1);
@@ -42,11 +42,8 @@ const EVERY: Duration = Duration::from_secs(1);
 const CALM_SERVERS_PER_S: u32 = 250;
 const CALM_EVERY_MAX: Duration = Duration::from_secs(4);
 
-/// How long a round waits for a server that is probably gone. Others wait for the round: after a
-/// failover, no replica follows the new master before it ends.
-const GONE_MAX: Duration = Duration::from_millis(200);
-
-/// One round in this many waits longer for such servers, in case one only answers slowly.
+/// Others wait for a round, so it soon gives up a server that is probably gone. One round in this
+/// many waits longer, in case such a server only answers slowly.
 const PATIENT_EVERY: u64 = 10;
 
 /// How many servers are polled concurrently.
@@ -143,6 +140,7 @@ async fn round<M: Member, S: Masters>(
         }
     }
     context.problems.retain_servers(|address| known.contains(address));
+    context.servers.timeouts().retain(|address| known.contains(address));
     let answers = stream::iter(calls).buffer_unordered(SERVERS_AT_A_TIME);
     let (answers, spares) = tokio::join!(answers.unzip(), poll_spares(context, is_patient));
     let (mut polls, steps): (BTreeMap<String, Polled>, Vec<ServerProgress>) = answers;
@@ -213,8 +211,8 @@ async fn poll_spares<M: Member, S: Masters>(
     };
     let one = |address: String| async move {
         let before = context.polled().get(&address).cloned().unwrap_or_default();
-        let limit = if before.is_silent() && !is_patient { GONE_MAX } else { CALL_MAX };
-        let polled = match observe_within(context, &address, limit).await {
+        let wait = if before.is_silent() && !is_patient { Wait::Doubtful } else { Wait::Usual };
+        let polled = match observe_within(context, &address, wait).await {
             Ok(seen) => Polled::from(seen),
             Err(error) => Polled { error: Some(error), ..Polled::from(before.last) },
         };
@@ -236,7 +234,7 @@ async fn poll<M: Member, S: Masters>(
     let is_gone = facts.poll.get(address).is_some_and(Polled::is_silent)
         || group.promotion.as_ref().is_some_and(is_replaced);
     let answer = match is_gone && !is_patient {
-        true => observe_within(context, address, GONE_MAX).await,
+        true => observe_within(context, address, Wait::Doubtful).await,
         false => context.servers.observe(address).await,
     };
     let answer = inquiry::repaired(&context.servers, address, answer).await;

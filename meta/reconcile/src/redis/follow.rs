@@ -1,0 +1,166 @@
+//! Changes which master a server follows, in a transaction that a newer order aborts.
+
+use codis_conventions::copies::ADMITTED;
+use codis_conventions::server_errors::Condition;
+use codis_problems::reason;
+use codis_state::version::V5;
+
+use super::admission::Access;
+use super::commands::host_and_port;
+use super::config_file;
+use super::marks::StoredMarks;
+use super::proven::carrying;
+use super::servers::{Kept, RedisServers};
+use super::settings::{LOGIN_USER, set, transact};
+use super::setup::Setup;
+use super::{CallError, CallResult, Client, Request, request};
+use crate::server::{Guard, ProcessAt, ServerError};
+
+/// The master that a server is to follow.
+struct Upstream<'a> {
+    address: &'a str,
+    /// The address that the server is given.
+    link: String,
+    /// This matters only to a server that can log in as a user. `None` under cluster version 1.
+    access: Option<Result<Access, ServerError>>,
+}
+
+/// A change of master for the server at `address`.
+struct Change<'a> {
+    address: &'a str,
+    master: Option<Upstream<'a>>,
+    guard: Guard,
+}
+
+impl RedisServers {
+    /// See [`crate::Servers::follow`].
+    pub(super) async fn change_master(
+        &self,
+        server: ProcessAt<'_>,
+        master: Option<ProcessAt<'_>>,
+        guard: Guard,
+    ) -> Result<(), ServerError> {
+        let master = match master {
+            Some(master) => Some(self.upstream(master).await?),
+            None => None,
+        };
+        let change = Change { address: server.address, master, guard };
+        let run = async |mut connection: Kept| {
+            connection.ensure(server)?;
+            let ran = match self.attempt(&mut connection, &change, false).await {
+                Err(CallError::Refused(why)) if Condition::OutOfMemory.is_in(&why) => {
+                    self.attempt(&mut connection, &change, true).await
+                }
+                ran => ran,
+            };
+            // It may still watch the order.
+            ran.inspect_err(|_| connection.abandon())
+        };
+        self.call(server.address, "REPLICAOF", run).await
+    }
+
+    async fn upstream<'a>(&self, master: ProcessAt<'a>) -> Result<Upstream<'a>, ServerError> {
+        let address = master.address;
+        // Redis resolves the name by itself, and keeps no answer.
+        let last_address = match self.dialer.names().fails(address) && self.version() >= V5 {
+            true => self.in_time(address, "AUTH", self.kept(address)).await?.peer(),
+            false => None,
+        };
+        let link = last_address.map_or_else(|| address.to_owned(), |it| it.to_string());
+        let access = if self.is_v1() { None } else { Some(self.access(master).await) };
+        Ok(Upstream { address, link, access })
+    }
+
+    async fn attempt(&self, to: &mut Client, change: &Change<'_>, is_full: bool) -> CallResult<()> {
+        let Change { address, master, guard } = change;
+        let mut setup = Setup::read(to, self, true).await?;
+        refuse_outranked(address, &setup.held, *guard).map_err(carrying)?;
+        let requests = match master {
+            Some(master) => self.follow_requests(&setup, master)?,
+            None => vec![request(&[setup.replicaof, "NO", "ONE"])],
+        };
+        let rewrites = setup.has_config && config_file::prepare_by(to, &mut setup).await?;
+        if transact(to, requests, is_full && setup.has_config).await?.is_none() {
+            let held = StoredMarks::read(to, self).await?;
+            return Err(carrying(outranked(address, &held, *guard)));
+        }
+        // The change itself has succeeded, and later checks of the server finish what fails here.
+        let _ = self.tidy(to, change, &setup, rewrites).await;
+        Ok(())
+    }
+
+    /// The transaction that makes a server follow.
+    fn follow_requests(&self, setup: &Setup, master: &Upstream<'_>) -> CallResult<Vec<Request>> {
+        let login =
+            |user, password: &str| vec![set("masteruser", user), set("masterauth", password)];
+        // An empty password is set too, because a master without one refuses a replica that sends
+        // one. Without CONFIG, a server follows with the login of its configuration file.
+        let ordinary = Vec::from_iter(setup.has_config.then(|| set("masterauth", &self.password)));
+        let mut requests = match setup.master_user.as_deref().zip(master.access.as_ref()) {
+            Some((_, Err(error))) => return Err(carrying(error.clone())),
+            Some((_, Ok(Access::Closed))) => {
+                let (address, why) = (master.address.to_owned(), reason!(ReplicasNotAdmitted {}));
+                return Err(carrying(ServerError::Silent { address, why }));
+            }
+            Some((_, Ok(Access::Password(password)))) => login(LOGIN_USER, password),
+            // It would refuse the user that the replica had at its last master.
+            Some((LOGIN_USER, Ok(Access::NoUsers))) => login(self.user(), &self.password),
+            Some((_, Ok(Access::NoUsers))) | None => ordinary,
+        };
+        let (host, port) = host_and_port(&master.link).ok_or_else(|| {
+            CallError::Refused(format!(
+                "{} is not an address that a server can follow",
+                master.link
+            ))
+        })?;
+        requests.push(request(&[setup.replicaof, host, &port.to_string()]));
+        Ok(requests)
+    }
+
+    /// Removes what a server has from its former role. A new master's file is rewritten when it is
+    /// admitted.
+    async fn tidy(
+        &self,
+        to: &mut Client,
+        Change { address, master, .. }: &Change<'_>,
+        setup: &Setup,
+        rewrites: bool,
+    ) -> CallResult<()> {
+        let mut requests = setup.held.copies.set(ADMITTED, None);
+        if master.is_some() || setup.has_login_user == Some(true) {
+            requests.push(request(&["ACL", "DELUSER", LOGIN_USER]));
+        }
+        to.ask(&requests).await?;
+        if rewrites && master.is_some() {
+            let about = (*address, "because it named another master or login");
+            config_file::rewrite(to, self.seal(), about).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The order that a guard is compared with. Only its key shows that a replica has received data: a
+/// copy remains when the data is replaced.
+fn order_for(guard: Guard, held: &StoredMarks) -> u64 {
+    match guard {
+        Guard::Exactly(_) if !held.copies.is_master => held.keys[1],
+        _ => held.numbers()[1],
+    }
+}
+
+fn outranked(address: &str, held: &StoredMarks, guard: Guard) -> ServerError {
+    let (Guard::Exactly(order) | Guard::AtMost(order)) = guard;
+    ServerError::Outranked { address: address.to_owned(), held: order_for(guard, held), order }
+}
+
+/// Fails unless the order on a server satisfies `guard`.
+pub(super) fn refuse_outranked(
+    address: &str,
+    held: &StoredMarks,
+    guard: Guard,
+) -> Result<(), ServerError> {
+    match guard.admits(order_for(guard, held)) {
+        true => Ok(()),
+        false => Err(outranked(address, held, guard)),
+    }
+}
