@@ -19,8 +19,11 @@ use crate::server::ServerError;
 /// requests in flight, the way back and the commit. One more is spare.
 const ACKNOWLEDGEMENT_ROUND_TRIPS: u32 = 4;
 
-/// About twice the round trips of a promotion until it names the new master.
+/// A promotion needs about 30 round trips until it names the new master.
 const PROMOTION_ROUND_TRIPS: u32 = 48;
+
+/// A replica needs about 12 round trips until it has its link to a new master.
+const ATTACHMENT_ROUND_TRIPS: u32 = 24;
 
 /// How long somebody may take to answer, besides the time on the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +56,11 @@ impl Distance {
     /// How long proxies may take to acknowledge a topology.
     pub(crate) fn acknowledgement(self, wait: Wait) -> Duration {
         wait.length() + self.0 * ACKNOWLEDGEMENT_ROUND_TRIPS
+    }
+
+    /// How long a replica may take to attach. Before Redis 6.2, it connects only once a second.
+    pub(crate) fn attachment(self) -> Duration {
+        Wait::Usual.length() + self.0 * ATTACHMENT_ROUND_TRIPS
     }
 
     /// How long a promotion may take, if it may take `near` where the network takes no time.

@@ -2,9 +2,9 @@
 //!
 //! preparing (the group's slots are locked; proxies acknowledge) -> prepared (nothing is in flight;
 //! the replica catches up and stops following) -> finished (the topology names it; the other
-//! servers are told to follow it) -> none. A promotion can be aborted until the topology names the
-//! new master. After that it must be completed. Each phase records everything that another leader
-//! needs to continue.
+//! servers are told to follow it, and the slots may stay locked until they do) -> none. A promotion
+//! can be aborted until the topology names the new master. After that it must be completed. Each
+//! phase records everything that another leader needs to continue.
 //!
 //! A *failover* is the same without the previous master, which is gone or has lost data. Its steps
 //! need nothing that only that master could provide: no fence on it, and no last write. From the
@@ -15,7 +15,7 @@
 use super::address::{self, Kind};
 use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
-use super::version::{V3, V4};
+use super::version::{V3, V4, V6};
 use super::{actions, barrier, groups, identity, losses, placement_rules, text};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
@@ -23,11 +23,18 @@ use pb::RefusalCode as Code;
 use pb::promotion::{Failover, Finished, Phase, Prepared};
 use std::collections::BTreeSet;
 
-/// Whether clients of the group's slots are waiting for a promotion.
+/// Whether clients of the group's slots are waiting for a promotion that can still be aborted.
 #[must_use]
 pub fn parks(group: &pb::Group) -> bool {
     let phase = group.promotion.as_ref().and_then(|promotion| promotion.phase.as_ref());
     matches!(phase, Some(Phase::Preparing(_) | Phase::Prepared(_)))
+}
+
+/// Whether they are waiting for a promotion in any phase.
+#[must_use]
+pub fn holds_clients(group: &pb::Group) -> bool {
+    let phase = group.promotion.as_ref().and_then(|promotion| promotion.phase.as_ref());
+    parks(group) || matches!(phase, Some(Phase::Finished(Finished { holds_clients: true })))
 }
 
 /// The groups whose masters must be fenced before the promotion in group `id` is prepared. There
@@ -161,10 +168,16 @@ pub(super) fn advance(
             if data.version >= V4 {
                 losses::of_promotion(data, change, now);
             }
-            set_phase(data, id, Phase::Finished(Finished {}));
+            let holds_clients = change.holds_clients && data.version >= V6;
+            set_phase(data, id, Phase::Finished(Finished { holds_clients }));
             Ok(())
         }
         (pb::PromoteStep::Finished, _) => Err(wrong_phase(id, "prepared")),
+        (pb::PromoteStep::Released, Phase::Finished(Finished { holds_clients: true })) => {
+            set_phase(data, id, Phase::Finished(Finished { holds_clients: false }));
+            Ok(())
+        }
+        (pb::PromoteStep::Released, _) => Err(wrong_phase(id, "waiting for replicas")),
     }
 }
 

@@ -16,7 +16,7 @@ pub fn of(data: &pb::State) -> pb::Topology {
     let promoting: BTreeSet<u32> = data
         .groups
         .values()
-        .filter(|group| promotion::parks(group))
+        .filter(|group| promotion::holds_clients(group))
         .map(|group| group.id)
         .collect();
     let parked = placement_rules::is_preparing(data);
@@ -87,7 +87,7 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
         id: group.id,
         master: master.address.clone(),
         replicas: others.iter().filter(|server| may_serve_reads(server)).map(replica).collect(),
-        promoting: promotion::parks(group),
+        promoting: promotion::holds_clients(group),
         has_replicas: group.servers.len() > 1,
         // If no other server can have more data than the master, clients may use it in any run.
         guarded: group.guarded && (group.servers.len() > 1 || has_no_process),

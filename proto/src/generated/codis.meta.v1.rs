@@ -1301,7 +1301,11 @@ pub mod promotion {
         pub deadline_unix_ms: u64,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct Finished {}
+    pub struct Finished {
+        /// Since cluster version 6: the group's slots stay locked while the other servers attach.
+        #[prost(bool, tag = "1")]
+        pub holds_clients: bool,
+    }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Phase {
         /// The group's slots are locked. Proxies finish requests in flight and acknowledge.
@@ -2572,6 +2576,9 @@ pub struct GroupPromoteAdvance {
     pub keys: ::core::option::Option<KeyCounts>,
     #[prost(bool, tag = "6")]
     pub is_cache: bool,
+    /// With PROMOTE_STEP_FINISHED, for `Finished.holds_clients`.
+    #[prost(bool, tag = "7")]
+    pub holds_clients: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupPromoteAbort {
@@ -3200,6 +3207,8 @@ pub enum PromoteStep {
     Prepared = 1,
     /// prepared -> finished: the topology names the new master.
     Finished = 2,
+    /// Ends `Finished.holds_clients`. Since cluster version 6.
+    Released = 3,
 }
 impl PromoteStep {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -3211,6 +3220,7 @@ impl PromoteStep {
             Self::Unspecified => "PROMOTE_STEP_UNSPECIFIED",
             Self::Prepared => "PROMOTE_STEP_PREPARED",
             Self::Finished => "PROMOTE_STEP_FINISHED",
+            Self::Released => "PROMOTE_STEP_RELEASED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3219,6 +3229,7 @@ impl PromoteStep {
             "PROMOTE_STEP_UNSPECIFIED" => Some(Self::Unspecified),
             "PROMOTE_STEP_PREPARED" => Some(Self::Prepared),
             "PROMOTE_STEP_FINISHED" => Some(Self::Finished),
+            "PROMOTE_STEP_RELEASED" => Some(Self::Released),
             _ => None,
         }
     }

@@ -330,7 +330,8 @@ fn refusal_of_arguments(name: &str, request: &Request) -> Option<&'static str> {
     match name {
         "client" => {
             let subs = ["LIST", "KILL", "GETNAME", "SETNAME", "PAUSE", "REPLY"];
-            let is_known = known(&request[1..2], &subs, &[]);
+            let has_mode = request[1].eq_ignore_ascii_case(b"pause") && request.len() > 3;
+            let is_known = known(&request[1..2], &subs, &[]) && !has_mode;
             let words =
                 "ERR Syntax error, try CLIENT (LIST | KILL | GETNAME | SETNAME | PAUSE | REPLY)";
             (!is_known).then_some(words)

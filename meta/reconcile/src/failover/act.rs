@@ -44,6 +44,8 @@ pub(crate) enum Action {
     Readmit(Admission),
     /// Raises the marks on the master.
     Renew(Marks),
+    /// Lets the stream of a server go on, which a promotion has left stopped.
+    ResumeStream(String),
     /// Cuts all replicas off from the master. The rules then decide again.
     CutOff,
     /// Begins a failover. `cut_off` says whether the replicas were cut off before the choice.
@@ -124,6 +126,7 @@ pub(crate) async fn run<M: Member, S: Masters>(
                     error.map(|reason| problem!(FenceNotRenewed { server, group, reason }));
                 context.problems.set(About::Server(server.clone()), problem);
             }
+            Action::ResumeStream(address) => resume_stream(context, &address).await,
             Action::CutOff => outcome.uncut = Some(cut_off(context, group, Wait::Urgent).await),
             Action::FailOver { successor, cut_off, reason } => {
                 let reason = reason.to_string();
@@ -236,6 +239,13 @@ pub(crate) async fn follow<M, S: Masters>(
     guard: Guard,
 ) -> Result<(), ServerError> {
     context.servers.follow(server.process(), Some(server.master()), guard).await
+}
+
+/// Lets the stream of a server go on. If that fails, its next poll leads to another attempt.
+pub(crate) async fn resume_stream<M, S: Masters>(context: &Context<M, S>, address: &str) {
+    if let Err(error) = context.servers.resume_stream(address).await {
+        tracing::debug!("a replication stream cannot be resumed: {error}");
+    }
 }
 
 /// Begins a sync, unless an operator has already started one.

@@ -15,7 +15,7 @@ use codis_conventions::connection::process_v1;
 use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::barrier;
-use codis_state::version::V1;
+use codis_state::version::{V1, V6};
 use futures_util::StreamExt;
 use futures_util::stream;
 use pb::RefusalCode;
@@ -156,6 +156,11 @@ pub(crate) async fn run<M: Member, S: Servers>(context: &Context<M, S>) {
             context.member.applied_beyond(applied, PAUSE_MAX).await;
             continue;
         }
+        // The fence would hang at a master that is paused, and delay the promotion.
+        if removed.has_planned_promotion {
+            context.member.applied_beyond(applied, PAUSE_MAX).await;
+            continue;
+        }
         let tokens = removed.tokens.join(", ");
         match removed.shut_out(context).await {
             Ok(()) => backoff.reset(),
@@ -178,6 +183,7 @@ struct Removed {
     epoch: u64,
     masters: Vec<String>,
     is_v1: bool,
+    has_planned_promotion: bool,
 }
 
 impl Removed {
@@ -190,6 +196,12 @@ impl Removed {
             epoch: state.leaving.values().map(|leaving| leaving.epoch).max().unwrap_or(0),
             masters: masters(state, state.groups.keys().copied()).into_values().collect(),
             is_v1: state.version == V1,
+            has_planned_promotion: state.version >= V6
+                && state
+                    .groups
+                    .values()
+                    .flat_map(|it| &it.promotion)
+                    .any(|it| it.failover.is_none()),
         }
     }
 
@@ -197,7 +209,7 @@ impl Removed {
         self,
         context: &Context<M, S>,
     ) -> Result<(), AttemptError> {
-        let Removed { tokens, processes, epoch, masters, is_v1 } = self;
+        let Removed { tokens, processes, epoch, masters, is_v1, .. } = self;
         if is_v1 {
             return fence_v1(&context.member, &context.servers, epoch, tokens).await;
         }

@@ -27,6 +27,7 @@ use crate::redis::servers::{Kept, RedisServers};
 use crate::redis::settings::{
     LOGIN_USER, REPLACED, SUBSCRIBERS, forget_login, is_our_user, set, setting,
 };
+use crate::redis::stream;
 use crate::redis::{CallError, CallResult, Client, request};
 use crate::server::{Masters, Observation, master_address};
 use crate::timeouts::Wait;
@@ -202,6 +203,8 @@ async fn clean(
     server: &mut ReleasingServer,
 ) -> CallResult<()> {
     let copies = Copies::read(connection, servers.seal()).await?;
+    // It may have left its group in the middle of a promotion.
+    connection.ask(&stream::resume_requests(&copies)).await?;
     let report = &mut server.report;
     for one in &REPLACED {
         let is_limit = one.name == SUBSCRIBERS.name;

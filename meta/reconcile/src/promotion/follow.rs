@@ -1,13 +1,13 @@
 //! Makes the other servers follow the new master after a promotion.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use codis_conventions::shell::word;
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::view::View;
 use crate::Context;
@@ -15,18 +15,13 @@ use crate::failover::gate::{self, Ground, Objection};
 use crate::failover::inquiry;
 use crate::failover::{act, observe};
 use crate::leader::member::{Lost, Member};
-use crate::server::{Guard, Masters, ServerError};
+use crate::server::{Guard, Masters, Polled, ServerError};
 
 /// How often a server is told to follow before it is left to the operator.
 const ATTEMPTS_MAX: usize = 3;
 
 /// The pause between these attempts.
 const PAUSE: Duration = Duration::from_millis(300);
-
-/// How often, and at which interval, to check whether a server has a link to its new master. A
-/// server that takes longer is doing a full sync, which its INFO shows.
-const LOOKS_MAX: usize = 20;
-const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The servers that do not follow a new master.
 #[derive(Debug, Default)]
@@ -37,15 +32,43 @@ pub(super) struct Left {
     pub(super) absent: Vec<String>,
 }
 
-/// Makes the other servers of the group follow the target. Returns those that do not.
+/// Makes one attempt for each server that has answered the last poll. Returns those that follow the
+/// target by the `deadline`.
+pub(super) async fn answering<M: Member, S: Masters>(
+    context: &Context<M, S>,
+    view: &View,
+    deadline: Instant,
+) -> Result<BTreeSet<String>, Lost> {
+    let poll = context.polled();
+    let (mut servers, mut told) = (Vec::new(), Vec::new());
+    for server in &view.servers.replicas {
+        if !poll.get(&server.address).is_some_and(Polled::is_silent) {
+            servers.push(server.address.clone());
+            told.push(timeout_at(deadline, try_one(context, view, server)));
+        }
+    }
+    let mut attached = BTreeSet::new();
+    for (address, told) in servers.into_iter().zip(join_all(told).await) {
+        if told.ok().transpose()? == Some(Ok(())) {
+            attached.insert(address);
+        }
+    }
+    Ok(attached)
+}
+
+/// Makes the servers that are not `attached` follow the target. Returns those that do not.
 ///
 /// After a failover the previous master is left alone. It follows by a sync, so that it confirms no
 /// writes before the state says that it may.
 pub(super) async fn all<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
+    attached: &BTreeSet<String>,
 ) -> Result<Left, Lost> {
-    let is_other = |server: &&pb::Server| !(view.is_failover && server.address == view.previous);
+    let is_other = |server: &&pb::Server| {
+        let is_replaced = view.is_failover && server.address == view.previous;
+        !is_replaced && !attached.contains(&server.address)
+    };
     let others: Vec<&pb::Server> = view.servers.replicas.iter().filter(is_other).collect();
     let mut told = Vec::new();
     for server in &others {
@@ -117,12 +140,13 @@ async fn try_one<M: Member, S: Masters>(
         }
     }
     let Ok(Ok(target)) = facts.server(&view.target) else { return Ok(Ok(())) };
-    for _ in 0..LOOKS_MAX {
+    let began = Instant::now();
+    while began.elapsed() < view.distance.attachment() {
         let now = context.servers.observe(address).await;
         if now.is_ok_and(|now| now.is_linked_to(target) || now.is_copying()) {
             break;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(began.elapsed() / 8).await;
     }
     Ok(Ok(()))
 }

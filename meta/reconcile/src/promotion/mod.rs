@@ -6,15 +6,17 @@
 //!    command is in flight to the group.
 //! 2. *Prepared.* No keys move to or from the group any more. The leader waits for its own moves,
 //!    and the servers refuse the moves of older leaders. Then the order E is written on the
-//!    previous master. It is the last write of all. Replication keeps the order of writes, so a
-//!    target that has received it has everything before it. Offsets are not compared: those of two
-//!    servers are unrelated once one of them has restarted.
+//!    previous master, after the last write of any client. Replication keeps the order of writes,
+//!    so a target that has received it has everything before it. The previous master's stream is
+//!    then stopped, and the target gets the rest too: see [`catch_up`].
 //! 3. The target stops following **if its order is exactly E**. The target itself checks this, in
 //!    one transaction.
 //! 4. The target gets the *final order* E+1, which only a master accepts. From then on,
 //!    neither this promotion nor an older change can make it follow again.
 //! 5. *Finished* is committed: the topology names the target. Its tick is raised, then the other
 //!    servers are made to follow it. So whoever has followed it has a later tick than the rest.
+//! 6. Clients are *released* when those servers have their links. So these resume from the backlog,
+//!    and the first write has replicas.
 //!
 //! **A new leader** may find in Prepared a target that still follows, and continues at step 2. Or
 //! the target is a master with order E or E+1. Such a target has all data. The order E has existed
@@ -44,18 +46,20 @@
 //! run of the new master's process is admitted as well (`redis/admission.rs`), because the run that
 //! it replicated is that of the previous master.
 
+mod catch_up;
 mod donor;
 mod follow;
 mod previous;
 mod shutdown;
 mod view;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
-use codis_state::version::V5;
+use codis_state::version::{V5, V6};
 use pb::command::Change;
 use pb::data_loss::{Cause, Extent};
 use pb::promotion::Phase;
@@ -65,13 +69,14 @@ use super::failover::act;
 use super::failover::decide::lineage::first_tick;
 use super::failover::gate::{Admission, Superseded};
 use super::moves::Shut;
-use super::server::{Guard, Marks, Masters, Observation, ServerError, Servers};
+use super::server::{Guard, Marks, Masters, ServerError, Servers};
 use crate::fence::barriers;
 use crate::leader::member::{AttemptError, Lost, Member};
 use crate::leader::problems::About;
 use crate::server::recency::Recency;
 use crate::timeouts::Wait;
 use crate::{Context, poll};
+use catch_up::{Stream, catch_up, check_both, keep_movers_off, look_at_both, raise_order};
 use view::View;
 
 /// How often to check the target while it catches up.
@@ -92,6 +97,10 @@ struct Attempt {
     /// The previous master has answered and been fenced, so its last write may still arrive. Always
     /// true except in a failover.
     has_previous: bool,
+    stream: Stream,
+    /// The tick of the new master has been raised, and these servers follow it.
+    has_tick: bool,
+    attached: BTreeSet<String>,
     /// The leader's term.
     term: u64,
     fencing: barriers::Fencing,
@@ -108,6 +117,13 @@ impl Attempt {
             told: false,
             without_movers: false,
             has_previous: !view.is_failover,
+            // A leader of an older release would not resume it.
+            stream: match view.is_failover || view.servers.version < V6 {
+                true => Stream::Unstoppable,
+                false => Stream::Flowing,
+            },
+            has_tick: false,
+            attached: BTreeSet::new(),
             term,
             fencing: barriers::Fencing::default(),
         }
@@ -147,9 +163,16 @@ pub(super) async fn drive<M: Member, S: Masters>(
     let mut shut = None;
     loop {
         let (applied, asked) = (context.member.applied(), Instant::now());
-        let view = context.member.read_linearizable(move |state| View::of(state, id)).await?;
+        let read = move |state: &pb::State| View::of(state, id);
+        // Each command that changes a role has a linearizable read of its own.
+        let view = match attempt {
+            Some(_) => context.member.read_stale(read).await?,
+            None => context.member.read_linearizable(read).await?,
+        };
         let Some(mut view) = view else { return Ok(()) };
-        context.servers.timeouts().majority.note(asked.elapsed());
+        if attempt.is_none() {
+            context.servers.timeouts().majority.note(asked.elapsed());
+        }
         view.measure(context.servers.timeouts());
         // Held to the end, because moves must check again which server is the master.
         let shut = shut.get_or_insert_with(|| context.exclusion.shut(id));
@@ -162,8 +185,12 @@ pub(super) async fn drive<M: Member, S: Masters>(
         let failed = match view.phase {
             Phase::Preparing(_) => preparing(context, &view, attempt, applied).await?,
             Phase::Prepared(_) => prepared(context, &view, attempt, shut).await?,
+            Phase::Finished(pb::promotion::Finished { holds_clients: true }) => {
+                release(context, &view, attempt).await?;
+                None
+            }
             Phase::Finished(_) => {
-                finished(context, &view).await?;
+                finished(context, &view, attempt).await?;
                 None
             }
         };
@@ -194,7 +221,10 @@ async fn preparing<M: Member, S: Masters>(
             attempt.has_previous = is_fenced && !view.cut_off;
         } else {
             let both = look_at_both(context, view, attempt).await;
-            let fit = both.and_then(|(master, target)| view.refuse_too_small(&master, &target));
+            let fit = both.and_then(|(master, target)| {
+                check_both(view, &master, &target)?;
+                view.refuse_too_small(&master, &target)
+            });
             if let Err(reason) = fit {
                 return Ok(Some(reason));
             }
@@ -208,48 +238,6 @@ async fn preparing<M: Member, S: Masters>(
     let left = attempt.deadline.saturating_duration_since(Instant::now());
     let means = (&context.member, &context.servers, &sleep);
     barriers::bring_about(means, &view.barrier, left, &mut attempt.fencing, applied).await
-}
-
-/// Checks the target and its master, and whether the target follows it.
-async fn look_at_both<M: Member, S: Servers>(
-    context: &Context<M, S>,
-    view: &View,
-    attempt: &Attempt,
-) -> Result<(Observation, Observation), Reason> {
-    let both = async {
-        tokio::try_join!(
-            context.servers.observe(view.source()),
-            context.servers.observe(&view.target)
-        )
-    };
-    let (previous, target) = attempt.in_time(both).await?;
-    let (address, master) = (&view.target, view.source());
-    if !previous.is_master() {
-        let of = previous.master().unwrap_or_default();
-        return Err(reason!(NotMaster { server: master, master: of }));
-    }
-    // A replica that is not protected may have copied it. The loss must not pass unnoticed. After
-    // a restart of both with their data, the promotion goes on.
-    let has_run_on = |it: &pb::Server| !it.restarted && target.is_run(&it.run_id);
-    let may_have_lost = view.servers.replica(address).is_some_and(has_run_on)
-        || Recency::of(&previous) == Recency::Empty;
-    let is_unchecked = !previous.is_admitted && view.servers.has_restarted(&previous);
-    if !view.is_failover && is_unchecked && may_have_lost {
-        return Err(reason!(ComparedFirst { server: master }));
-    }
-    if target.is_master() {
-        let keys = target.keys_of_clients();
-        return Err(reason!(MasterOfItsOwn { server: address, master, keys }));
-    }
-    if !target.is_linked_to(&previous) {
-        return Err(reason!(LinkDown {
-            server: address,
-            master,
-            follows: target.master().unwrap_or_default()
-        }));
-    }
-    view.refuse_incomplete(&target)?;
-    Ok((previous, target))
 }
 
 /// Lets the target catch up and stop following. The result is the reason to abort the promotion, if
@@ -286,13 +274,21 @@ async fn hand_over<M: Member, S: Masters>(
     attempt: &mut Attempt,
     shut: &Shut<'_>,
 ) -> Result<(), AttemptError> {
-    let seen = attempt.in_time(context.servers.observe(&view.target)).await;
+    let previous = async {
+        match attempt.has_previous && view.donor.is_none() {
+            true => attempt.in_time(context.servers.observe(&view.previous)).await,
+            false => Err(reason!(NoAnswer { server: view.previous })),
+        }
+    };
+    let (seen, previous) =
+        tokio::join!(attempt.in_time(context.servers.observe(&view.target)), previous);
     // Another leader may have told a target that does not answer to stop following.
     attempt.told |= seen.is_err();
     let seen = seen?;
     if view.donor.is_some() && !view.is_detached(&seen) && seen.order() != view.epoch {
         donor::connect(context, view, attempt).await?;
-        catch_up(context, view, attempt).await?;
+        let (donor, target) = look_at_both(context, view, attempt).await?;
+        catch_up(context, view, attempt, (&donor, &target)).await?;
         return Err(reason!(CatchingUp { server: view.target }).into());
     }
     let admission = Admission::of_chosen(&view.target, &seen, (&view.target_run, view.data))?;
@@ -301,12 +297,13 @@ async fn hand_over<M: Member, S: Masters>(
         attempt.has_previous &= !view.is_failover || attempt.told || seen.order() == view.epoch;
     } else {
         keep_movers_off(context, view, attempt, shut).await?;
-        let caught_up = match view.donor {
-            Some(_) => {
+        let caught_up = match (&view.donor, previous) {
+            (Some(_), _) => {
                 view.refuse_incomplete(&seen)?;
                 Ok(Guard::Exactly(view.epoch))
             }
-            None => catch_up(context, view, attempt).await,
+            (None, Ok(previous)) => catch_up(context, view, attempt, (&previous, &seen)).await,
+            (None, Err(reason)) => Err(reason),
         };
         let guard = match caught_up {
             Ok(guard) => guard,
@@ -325,64 +322,6 @@ async fn hand_over<M: Member, S: Masters>(
         attempt.in_time(context.servers.follow(admission.process(), None, guard)).await?;
     }
     name_target(context, view, attempt, &admission).await
-}
-
-/// Ensures that nobody moves keys to or from the previous master any more. Keys that moved after
-/// the order was written would be lost, or reappear. A failover does not have to wait for this: its
-/// pending slot handovers have been rolled back, and moves start over with the new master.
-async fn keep_movers_off<M: Member, S: Servers>(
-    context: &Context<M, S>,
-    view: &View,
-    attempt: &mut Attempt,
-    shut: &Shut<'_>,
-) -> Result<(), Reason> {
-    if attempt.without_movers || view.is_failover {
-        return Ok(());
-    }
-    let all_off = async {
-        shut.emptied().await;
-        context.servers.keep_movers_off(&view.previous, attempt.term).await
-    };
-    attempt.in_time(all_off).await?;
-    attempt.without_movers = true;
-    Ok(())
-}
-
-/// Writes the order on the previous master or the donor, and checks whether the target has it. If
-/// so, returns the condition under which the target may stop following.
-async fn catch_up<M: Member, S: Servers>(
-    context: &Context<M, S>,
-    view: &View,
-    attempt: &Attempt,
-) -> Result<Guard, Reason> {
-    if !attempt.has_previous && view.donor.is_none() {
-        return Err(reason!(NoAnswer { server: view.previous }));
-    }
-    let (previous, target) = look_at_both(context, view, attempt).await?;
-    if target.order() == view.epoch {
-        return Ok(Guard::Exactly(view.epoch));
-    }
-    if previous.cannot_persist() && target.has_all_of(&previous) {
-        return Ok(Guard::AtMost(view.epoch));
-    }
-    raise_order(context, attempt, view.source(), Marks { fence: 0, order: view.epoch }).await?;
-    let offsets = previous.info.replication.offset.zip(target.info.replication.data_offset());
-    let behind = offsets.map_or(0, |(ahead, reached)| ahead.saturating_sub(reached));
-    Err(reason!(Behind { server: view.target, master: view.source(), bytes: behind }))
-}
-
-/// Raises the marks of a server. Fails if it holds another order afterwards.
-async fn raise_order<M, S: Servers>(
-    context: &Context<M, S>,
-    attempt: &Attempt,
-    address: &str,
-    marks: Marks,
-) -> Result<(), Reason> {
-    let held = attempt.in_time(context.servers.raise(address, marks)).await?.order;
-    if held == marks.order {
-        return Ok(());
-    }
-    Err(reason!(Outranked { server: address, held, order: marks.order }))
 }
 
 /// Reads the state again. Returns the promotion if this member is the leader and the promotion is
@@ -418,6 +357,9 @@ async fn name_target<M: Member, S: Masters>(
         unchecked_tick: is_unchecked.then_some(admission.seen().tick),
         keys,
         is_cache: !admission.seen().may_persist() && view.servers.is_cache(&poll),
+        // Servers that cannot be paused take up to a second to connect, which clients would feel.
+        holds_clients: !view.is_failover
+            && (attempt.stream != Stream::Unstoppable || admission.seen().min_replicas().is_some()),
         ..step(&view, pb::PromoteStep::Finished)
     };
     if advance(context, last, view.state_epoch).await? {
@@ -458,7 +400,7 @@ async fn advance<M: Member, S: Servers>(
 }
 
 /// Aborts the promotion.
-async fn abort<M: Member, S: Servers>(
+async fn abort<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
     attempt: &Attempt,
@@ -467,7 +409,14 @@ async fn abort<M: Member, S: Servers>(
     let View { group, epoch, target, previous, .. } = view;
     tracing::warn!("the promotion of {target} in group {group} is aborted: {reason}");
     let change = pb::GroupPromoteAbort { group: *group, epoch: *epoch, reason: reason.to_string() };
-    let Ok(outcome) = context.member.step(Change::GroupPromoteAbort(change), 0).await? else {
+    // Another leader may have stopped the stream.
+    let resumed = async {
+        if !view.is_failover && matches!(view.phase, Phase::Prepared(_)) {
+            act::resume_stream(context, previous).await;
+        }
+    };
+    let aborted = context.member.step(Change::GroupPromoteAbort(change), 0);
+    let Ok(outcome) = tokio::join!(aborted, resumed).0? else {
         // The promotion went on after all.
         return Ok(());
     };
@@ -494,7 +443,10 @@ async fn abort<M: Member, S: Servers>(
 /// Raises the tick of the new master. If that master fails soon, the tick tells the servers that
 /// have followed it from those that have not. The promotion must be certain first: after an abort,
 /// the target would seem to have more data than the servers that follow the previous master.
-async fn raise_tick<M, S: Masters>(context: &Context<M, S>, view: &View) {
+async fn raise_tick<M, S: Masters>(context: &Context<M, S>, view: &View, attempt: &mut Attempt) {
+    if std::mem::replace(&mut attempt.has_tick, true) {
+        return;
+    }
     let raised = async {
         // The data of a restarted master is compared first, see `reconcile`.
         let seen = context.servers.observe(&view.target).await.ok();
@@ -508,10 +460,27 @@ async fn raise_tick<M, S: Masters>(context: &Context<M, S>, view: &View) {
     let _ = context.servers.timeouts().unless_silent(&view.target, Wait::Doubtful, raised).await;
 }
 
+/// Lets clients go on, once the servers that answer have their links to the new master.
+async fn release<M: Member, S: Masters>(
+    context: &Context<M, S>,
+    view: &View,
+    attempt: &mut Attempt,
+) -> Result<(), Lost> {
+    raise_tick(context, view, attempt).await;
+    let until = attempt.deadline.max(Instant::now() + view.distance.attachment());
+    attempt.attached = follow::answering(context, view, until).await?;
+    advance(context, step(view, pb::PromoteStep::Released), 0).await.map(drop)
+}
+
 /// Makes the other servers follow the new master, as far as they answer.
-async fn finished<M: Member, S: Masters>(context: &Context<M, S>, view: &View) -> Result<(), Lost> {
-    raise_tick(context, view).await;
-    let follow::Left { not_following, absent } = follow::all(context, view).await?;
+async fn finished<M: Member, S: Masters>(
+    context: &Context<M, S>,
+    view: &View,
+    attempt: &mut Attempt,
+) -> Result<(), Lost> {
+    raise_tick(context, view, attempt).await;
+    let follow::Left { not_following, absent } =
+        follow::all(context, view, &attempt.attached).await?;
     // So that nobody sees the old roles. If it fails, this member is no longer the leader, and the
     // step below fails too.
     let _ = poll::now(context).await;

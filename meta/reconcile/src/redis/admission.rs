@@ -20,12 +20,14 @@
 //!
 //! Cluster version 1 has none of this: every master counts as admitted.
 
+use codis_client::good;
 use codis_conventions::info::{Info, Replication};
 use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
 use codis_conventions::server_errors::Condition;
 use codis_problems::{Reason, reason};
 use codis_state::version::V4;
 use std::io::ErrorKind;
+use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
@@ -40,7 +42,7 @@ use crate::redis::settings::{
     setting, transact, transact_even_if_full, user_has,
 };
 use crate::redis::setup::Setup;
-use crate::redis::{CallError, CallResult, Client, Request, Value, request, saved_user};
+use crate::redis::{CallError, CallResult, Client, Request, Value, request, saved_user, stream};
 use crate::server::{HealthCheck, Masters, Observation, Offset, ProcessAt, Repair, ServerError};
 use crate::timeouts::{Timeouts, Wait};
 
@@ -183,10 +185,14 @@ impl RedisServers {
         raise: Option<(&str, u64)>,
     ) -> CallResult<HealthCheck> {
         let mut connection = self.kept(address).await?;
-        let questions = ["server", "replication"].map(|section| request(&["INFO", section]));
-        let about: String =
-            connection.calls(&questions).await?.into_iter().map(Value::into_text).collect();
-        let Info { process, replication, .. } = Info::parse(&about);
+        let sections = ["server", "replication", "persistence"].map(|it| request(&["INFO", it]));
+        let questions =
+            Vec::from_iter(sections.into_iter().chain(raise.map(|_| Copies::question())));
+        let mut replies = connection.ask(&questions).await?;
+        let users = replies.pop_if(|_| raise.is_some()).unwrap_or(Value::Nil);
+        let sections = replies.into_iter().map(|reply| good(reply).map(Value::into_text));
+        let about: String = sections.collect::<CallResult<_>>()?;
+        let Info { process, replication, persistence, .. } = Info::parse(&about);
         if process.shutdown_in_ms.is_some() {
             return Ok(HealthCheck::ShutsDown);
         }
@@ -194,11 +200,18 @@ impl RedisServers {
         if !replication.is_master() {
             return Ok(HealthCheck::Answers { run_id: String::new(), tick: None, offset: None });
         }
+        if persistence.is_loading == Some(true) {
+            return Ok(HealthCheck::Loads);
+        }
         let (run_id, offset) = (process.run_id.unwrap_or_default(), offset_in(&replication));
         // A connection belongs to one run, so the commands after this reach no other run.
         let Some((_, tick)) = raise.filter(|(run, _)| *run == run_id && !self.is_v1()) else {
             return Ok(HealthCheck::Answers { run_id, tick: None, offset });
         };
+        // The script would hang, and with it the poll that resumes the stream.
+        if Copies::of_run(users, &run_id, self.seal()).get(stream::STOPPED).is_some() {
+            return Ok(HealthCheck::Answers { run_id, tick: None, offset });
+        }
         let raise = raise_marks("", self.seal(), &[(TICK_KEY, tick)]);
         // Usually one round trip does both.
         let raised = async {
@@ -282,6 +295,21 @@ impl Masters for RedisServers {
             let mut copies = Copies::read(&mut connection, self.seal()).await?;
             let requests = copies.raise(FENCE_KEY, fence);
             copies.write(&mut connection, requests).await
+        })
+        .await
+    }
+
+    async fn stop_stream(&self, address: &str, length: Duration) -> Result<bool, ServerError> {
+        self.call(address, "CLIENT PAUSE", async |mut connection| {
+            stream::stop(&mut connection, self.seal(), length).await
+        })
+        .await
+    }
+
+    async fn resume_stream(&self, address: &str) -> Result<(), ServerError> {
+        self.call(address, "CLIENT UNPAUSE", async |mut connection| {
+            let copies = Copies::read(&mut connection, self.seal()).await?;
+            connection.ask(&stream::resume_requests(&copies)).await.map(drop)
         })
         .await
     }

@@ -13,7 +13,7 @@ use super::proven::carrying;
 use super::servers::{Kept, RedisServers};
 use super::settings::{LOGIN_USER, set, transact};
 use super::setup::Setup;
-use super::{CallError, CallResult, Client, Request, request};
+use super::{CallError, CallResult, Client, Request, request, stream};
 use crate::server::{Guard, ProcessAt, ServerError};
 
 /// The master that a server is to follow.
@@ -127,6 +127,8 @@ impl RedisServers {
         rewrites: bool,
     ) -> CallResult<()> {
         let mut requests = setup.held.copies.set(ADMITTED, None);
+        // A replica that is paused would not run the writes of its master.
+        requests.extend(stream::resume_requests(&setup.held.copies));
         if master.is_some() || setup.has_login_user == Some(true) {
             requests.push(request(&["ACL", "DELUSER", LOGIN_USER]));
         }

@@ -24,5 +24,6 @@ mod saved_user;
 pub(super) mod servers;
 pub(super) mod settings;
 mod setup;
+pub(super) mod stream;
 
 pub(super) use codis_client::{CallError, CallResult, Client, Request, Value, request, resp};

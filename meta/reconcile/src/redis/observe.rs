@@ -14,6 +14,7 @@ use super::password::Logins;
 use super::saved_user::{NOT_UNDONE, Saves};
 use super::servers::RedisServers;
 use super::settings::SYNC_FILES;
+use super::stream::STOPPED;
 use super::{CallError, CallResult, Client, Value, request};
 use crate::server::findings::Finding;
 use crate::server::settings::Settings;
@@ -136,6 +137,7 @@ impl RedisServers {
             (Finding::StartUnknown, has_keys && config_file::is_start_unknown(copies)),
             (Finding::SyncFilesReplaced, copies.get(SYNC_FILES.mark).is_some()),
             (Finding::PasswordUnused, logins.unused(&self.password, copies.is_master).is_some()),
+            (Finding::StreamStopped, copies.get(STOPPED).is_some()),
             (Finding::LeadersLogin, logins.has_leaders_login),
         ];
         all.into_iter().filter_map(|(finding, holds)| holds.then_some(finding)).collect()

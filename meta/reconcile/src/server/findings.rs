@@ -55,6 +55,8 @@ pub(crate) enum Finding {
     StartUnknown,
     /// A leader has turned `rdb-del-sync-files` on.
     SyncFilesReplaced,
+    /// A promotion has stopped its replication stream.
+    StreamStopped,
     /// It serves anybody, although its `requirepass` could safely be put in force.
     PasswordUnused,
     /// It follows, or would follow, as the user that the leader gives to replicas.

@@ -17,6 +17,7 @@ pub(crate) mod versions;
 
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::time::Duration;
 
 use codis_conventions::connection;
 use codis_conventions::info::client_field;
@@ -160,6 +161,8 @@ pub enum HealthCheck {
         /// How far its writes had come before that.
         offset: Option<Offset>,
     },
+    /// It is a master that loads its data, and may answer only now and then.
+    Loads,
     /// It answers, but is about to exit, and has paused writes.
     ShutsDown,
     /// Nothing listens at its address: the process is gone.
@@ -296,6 +299,13 @@ pub trait Masters: Servers {
 
     /// Raises the copy of a master's fence, but not its key. This also works while it shuts down.
     fn raise_fence_copy(&self, address: &str, fence: u64) -> impl Reply<()>;
+
+    /// Keeps a master from adding to its replication stream, until it is resumed or made to follow.
+    /// It runs no write and no script meanwhile, for at most `length`. Returns whether it could.
+    fn stop_stream(&self, address: &str, length: Duration) -> impl Reply<bool>;
+
+    /// Undoes [`Masters::stop_stream`].
+    fn resume_stream(&self, address: &str) -> impl Reply<()>;
 
     /// Whether connections to a server are accepted, even if the server then does not answer.
     fn accepts(&self, address: &str) -> impl Future<Output = bool> + Send;

@@ -29,5 +29,6 @@ mod moves_returned;
 mod promotion;
 mod shutdown;
 mod simulation;
+mod slow_servers;
 mod sync;
 mod wire;

@@ -245,6 +245,7 @@ impl World {
         for server in self.servers.values_mut().filter(|it| it.evicts).filter(is_active) {
             if server.is_admitted()
                 && !server.shuts_down
+                && server.paused_until.is_none_or(|until| until <= Instant::now())
                 && self.random.u128(0..1000) < self.pace.as_millis() + 3
             {
                 let key = if self.random.bool() { Write::Tick(0) } else { Write::Acks(0) };
@@ -584,6 +585,23 @@ impl Masters for ModelServers {
     async fn raise_fence_copy(&self, address: &str, fence: u64) -> Result<(), ServerError> {
         self.send(address, move |server, _| {
             server.fence_copy = server.fence_copy.max(fence);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Clients are left to the fence, which must be enough.
+    async fn stop_stream(&self, address: &str, length: Duration) -> Result<bool, ServerError> {
+        self.send(address, move |server, _| {
+            server.paused_until = Some(Instant::now() + length);
+            Ok(true)
+        })
+        .await
+    }
+
+    async fn resume_stream(&self, address: &str) -> Result<(), ServerError> {
+        self.send(address, |server, _| {
+            server.paused_until = None;
             Ok(())
         })
         .await

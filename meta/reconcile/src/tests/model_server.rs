@@ -35,6 +35,8 @@ pub(super) struct ModelServer {
     pub(super) cut_off: bool,
     /// It is about to exit, and has paused writes.
     pub(super) shuts_down: bool,
+    /// It evicts nothing until then.
+    pub(super) paused_until: Option<Instant>,
     /// The copy of its fence, if that is ahead of the key.
     pub(super) fence_copy: u64,
     /// A firewall refuses the connections of the group and of proxies, but not those of replicas.

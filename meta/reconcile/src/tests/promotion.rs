@@ -14,7 +14,7 @@ use super::sync::sync;
 use crate::Operations;
 use crate::ProcessAt;
 use crate::redis::servers::RedisServers;
-use crate::server::{Guard, Marks, ServerError, Servers};
+use crate::server::{Guard, Marks, Masters, ServerError, Servers};
 
 /// A master and a replica that follows it.
 fn pair() -> (Redis, Redis) {
@@ -66,6 +66,97 @@ async fn a_promotion_back_and_forth_leaves_one_master_each_time() {
         assert!(number_at(target, ORDER_KEY) > epoch);
         assert!(number_at(target, FENCE_KEY) >= epoch);
     }
+}
+
+fn statistic(server: &Redis, name: &str) -> u64 {
+    let info = server.client().run("INFO stats").text();
+    codis_conventions::info::field(&info, name).and_then(|it| it.parse().ok()).expect(name)
+}
+
+fn ping_period(server: &Redis) -> String {
+    server.client().run("CONFIG GET repl-ping-replica-period").items()[1].text()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_server_needs_a_full_sync_although_keys_expire_all_the_time() {
+    let servers = [redis(), redis(), redis()];
+    servers[1..].iter().for_each(|replica| replicate(replica, &servers[0]));
+    for server in &servers {
+        server.client().run("CONFIG SET hz 500");
+        server.client().run("CONFIG SET repl-ping-replica-period 1");
+    }
+    let addresses = servers.each_ref().map(Redis::address);
+    let meta = Meta::with_group(&addresses.each_ref().map(String::as_str)).await;
+    let _drive = meta.drive("");
+    let fill = "for i = 1, 3000 do redis.call('SET', 'session:' .. i, 'v', 'PX', i) end";
+    let full_syncs = || servers.iter().map(|it| statistic(it, "sync_full")).sum::<u64>();
+    let before = full_syncs();
+    for (master, target) in [(0, 1), (1, 2), (2, 0)] {
+        assert!(servers[master].client().call(&["EVAL", fill, "0"]).error().is_none());
+        meta.promote(&addresses[target]).await;
+        assert_eq!(meta.settled().await.promotion_failure, "");
+        let follows = |at: usize| at == target || is_linked(&servers[at], &servers[target]);
+        until("the others follow", async || (0..3).all(follows)).await;
+    }
+    assert!(servers.iter().all(|server| statistic(server, "expired_keys") > 0));
+    assert_eq!(full_syncs(), before);
+    assert!(servers.iter().all(|server| ping_period(server) == "1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_write_to_a_new_master_has_its_replica() {
+    let (master, replica) = pair();
+    for server in [&master, &replica] {
+        server.client().run("CONFIG SET min-replicas-to-write 1");
+    }
+    let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
+    let _drive = meta.drive("");
+    let (mut topologies, mut client) = (meta.node.topology(), replica.client());
+    meta.promote(&replica.address()).await;
+    let serves =
+        topologies.wait_for(|it| it.groups[0].master == replica.address() && !it.slots[0].locked);
+    drop(serves.await.expect("the member runs"));
+    assert_eq!(client.run("SET key value").error(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_a_former_leader_has_stopped_is_resumed() {
+    let master = redis();
+    let servers = RedisServers::new(String::new());
+    let stopped =
+        servers.stop_stream(&master.address(), std::time::Duration::from_secs(3600)).await;
+    assert_eq!(stopped, Ok(true));
+    assert_ne!(ping_period(&master), "10");
+    let meta = Meta::with_group(&[&master.address()]).await;
+    let _drive = meta.drive("");
+    until("it pings again", async || ping_period(&master) == "10").await;
+    assert_eq!(master.client().run("SET key value").error(), None);
+}
+
+#[tokio::test]
+async fn a_paused_master_passes_its_health_check() {
+    let (master, servers) = (redis(), RedisServers::new(String::new()));
+    let address = master.address();
+    let seen = servers.observe(&address).await.expect("it answers");
+    servers.stop_stream(&address, std::time::Duration::from_secs(3600)).await.expect("it answers");
+    let check = servers.check_health(&address, Some((seen.stored_run_id(), 1))).await;
+    assert!(matches!(check, crate::HealthCheck::Answers { tick: None, .. }), "{check:?}");
+}
+
+#[tokio::test]
+async fn a_former_master_is_resumed_also_if_it_follows_already() {
+    let (old, new, servers) = (redis(), redis(), RedisServers::new(String::new()));
+    let addresses = [old.address(), new.address()];
+    let seen = servers.observe(&addresses[1]).await.expect("it answers");
+    servers.admit(&addresses[1], (seen.stored_run_id(), 1), 1).await.expect("it answers");
+    let length = std::time::Duration::from_secs(3600);
+    servers.stop_stream(&addresses[0], length).await.expect("it answers");
+    replicate(&old, &new);
+    let [server, master] = addresses.each_ref().map(|address| ProcessAt::any(address));
+    servers.follow(server, Some(master), Guard::AtMost(1)).await.expect("it may");
+    assert_eq!(ping_period(&old), "10");
+    new.client().run("SET key value");
+    until("it runs writes", async || missing(&old, &["key".to_owned()]).is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -191,6 +191,7 @@ pub(super) fn start_world(world: &Shared) -> Vec<JoinHandle<()>> {
 async fn simulate(seed: u64, broken: Broken) -> (usize, Vec<u64>) {
     let world: Shared = Arc::new(Mutex::new(World::new(seed, &SERVERS)));
     world.lock().broken = broken;
+    world.lock().distance = Duration::from_millis([0, 0, 15, 100][seed as usize % 4]);
     // Only operators change masters: without them, a replica may lack the last writes.
     found(&world, &SERVERS, "1h");
     let tasks = start_world(&world);
@@ -250,8 +251,18 @@ fn servers_that_obey_former_leaders_lose_writes_or_follow_the_wrong_master() {
 
 #[tokio::test(start_paused = true)]
 async fn a_promotion_succeeds_whatever_the_clocks_of_members_say() {
+    promote_each(Duration::ZERO).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_promotion_succeeds_with_100_ms_between_machines() {
+    promote_each(Duration::from_millis(100)).await;
+}
+
+async fn promote_each(distance: Duration) {
     let world: Shared = Arc::new(Mutex::new(World::new(1, &SERVERS)));
     world.lock().calm = true;
+    world.lock().distance = distance;
     found(&world, &SERVERS, "1h");
     let tasks = start_world(&world);
     let mut leaders = Vec::new();

@@ -103,6 +103,28 @@ fn no_replica_serves_reads_while_a_master_changes() {
 }
 
 #[test]
+fn slots_can_stay_locked_until_the_replicas_follow_the_new_master() {
+    let mut cluster = Cluster::with_groups(1);
+    cluster.ok(assign(0, 1023, 1));
+    let epoch = cluster.ok(promote(1, &address(1, 3)));
+    cluster.fence();
+    cluster.ok(promote_step(1, epoch, pb::PromoteStep::Prepared));
+    let step = pb::PromoteStep::Finished.into();
+    let last = pb::GroupPromoteAdvance {
+        group: 1,
+        epoch,
+        step,
+        holds_clients: true,
+        ..Default::default()
+    };
+    cluster.ok(pb::command::Change::GroupPromoteAdvance(last));
+    assert_eq!(cluster.state.topology().groups[0].master, address(1, 3));
+    assert!(cluster.state.topology().slots[0].locked);
+    cluster.ok(promote_step(1, epoch, pb::PromoteStep::Released));
+    assert!(!cluster.state.topology().slots[0].locked);
+}
+
+#[test]
 fn proxies_are_told_how_to_treat_scripts_and_whether_a_dead_master_is_replaced() {
     let mut cluster = Cluster::with_groups(1);
     let mut rules_after = |change| {

@@ -45,6 +45,7 @@ pub(crate) fn decide(inputs: Inputs<'_>, health: Health) -> Decided<Vec<Action>>
         Health::Changed => {
             Ok(restart::with_loss(inputs, names::once_settled(inputs, changed(inputs)?)?))
         }
+        Health::Loads => names::once_settled(inputs, loads(inputs)?),
         Health::ShutsDown => shuts_down(inputs),
         Health::Refused => unreachable(inputs, true),
         Health::Silent => unreachable(inputs, false),
@@ -60,7 +61,7 @@ pub(crate) fn strand(inputs: Inputs<'_>, health: Health) -> Option<Action> {
     let is_stranded = match health {
         _ if !applies => false,
         Health::Healthy | Health::Ticked => false,
-        Health::Changed | Health::ShutsDown => return None,
+        Health::Changed | Health::Loads | Health::ShutsDown => return None,
         Health::Refused | Health::Silent => {
             let candidates = candidates(group, facts).ok()?;
             // A replica that has answered the last poll may only be slow.
@@ -292,11 +293,15 @@ fn changed(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
         return Ok(vec![Action::Admit(admission)]);
     }
     if master.marks.is_none() {
-        let seconds = elapsed(memory.master.changed, facts.now).as_secs_f64();
-        let loads = reason!(StillLoading { seconds: format!("{seconds:.1}") });
-        return unusable(inputs, Previous::Loading, loads);
+        return loads(inputs);
     }
     restarted(inputs, master)
+}
+
+/// The master loads its data. It is asked nothing more, because its answers may be far apart.
+fn loads(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
+    let seconds = elapsed(inputs.memory.master.changed, inputs.facts.now).as_secs_f64();
+    unusable(inputs, Previous::Loading, reason!(StillLoading { seconds: format!("{seconds:.1}") }))
 }
 
 /// Replaces a master that answers, but has been unable to serve the group for `failover_after`.

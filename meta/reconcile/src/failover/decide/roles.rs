@@ -13,6 +13,7 @@ use crate::failover::act::Action;
 use crate::failover::group::Group;
 use crate::failover::observe::{Decided, Facts};
 use crate::leader::problems::About;
+use crate::server::findings::Finding;
 use crate::server::problems;
 use crate::server::{Marks, Observation};
 
@@ -27,6 +28,11 @@ pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decid
             return Ok(vec![report(Some(problems::failure(role(is_master), address, id, error)))]);
         }
     };
+    // A higher order is that of a promotion which has begun since the state was read.
+    if seen.has(Finding::StreamStopped) && group.promotion.is_none() && seen.order() <= group.epoch
+    {
+        return Ok(vec![Action::ResumeStream(address.clone())]);
+    }
     let is_changing = group.promotion.is_some()
         || server.sync.is_some()
         || server.deposed.as_ref().is_some_and(|deposed| !deposed.kept);

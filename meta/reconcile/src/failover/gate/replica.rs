@@ -195,7 +195,8 @@ pub(crate) fn expendable(
     if matches!(ground, Ground::Promotion(_)) && would_crash_as_replica(seen) {
         return Ok(Err(Objection::Wait(reason!(CannotPersist {}))));
     }
-    let link = facts.server(master)?.as_ref().map_err(Objection::from).and_then(|of| {
+    let of_master = facts.server(master)?;
+    let link = of_master.as_ref().map_err(Objection::from).and_then(|of| {
         may_lose_data(group, (server, seen), of, ground)?;
         Ok((can_replace((address, seen), (master, of), ground)?, of.stored_run_id().to_owned()))
     });
@@ -203,12 +204,18 @@ pub(crate) fn expendable(
         Ok(link) => link,
         Err(objection) => return Ok(Err(objection)),
     };
+    let run_id = seen.stored_run_id().to_owned();
+    let is_harmless = matches!(ground, Ground::Promotion(it) if it.failover.is_none())
+        && run_id != master_run_id
+        && of_master.as_ref().is_ok_and(|of| lead(seen, of).is_some_and(|bytes| bytes <= 0));
+    let expendable = Expendable { address: address.clone(), run_id, link, master_run_id };
+    // The master has all of its data, and a planned promotion begins only in a group without twins.
+    if is_harmless && seen.is_run(&server.run_id) {
+        return Ok(Ok(expendable));
+    }
     // Last, because it polls every server. The data may be live under another address.
     Ok(match facts.identity(address, seen)? {
-        Ok(_) => {
-            let run_id = seen.stored_run_id().to_owned();
-            Ok(Expendable { address: address.clone(), run_id, link, master_run_id })
-        }
+        Ok(_) => Ok(expendable),
         Err(Doubt::Twin(why)) => Err(Objection::Refuse(why.clone())),
         Err(doubt) => Err(Objection::Wait(doubt.into())),
     })

@@ -44,6 +44,8 @@ pub(crate) enum Health {
     Ticked,
     /// It answers, but in another run, without its marks, or not as a master that accepts writes.
     Changed,
+    /// The same, because it loads its data.
+    Loads,
     /// It answers, but is about to exit, and has paused writes.
     ShutsDown,
     /// Nothing listens at its address.
@@ -80,6 +82,11 @@ pub(crate) async fn check_health<M, S: Masters>(
     let (run_id, tick, offset) = match check {
         Some(HealthCheck::Answers { run_id, tick, offset }) => {
             (run_id, tick.filter(|tick| *tick > 0), offset)
+        }
+        Some(HealthCheck::Loads) => {
+            (master.answered, master.unanswered) = (Instant::now(), None);
+            master.changed.get_or_insert(master.answered);
+            return Health::Loads;
         }
         Some(HealthCheck::ShutsDown) => {
             (master.answered, master.unanswered) = (Instant::now(), None);

@@ -243,6 +243,20 @@ fn a_loading_or_busy_server_passes_on_its_error_and_is_not_down() {
 }
 
 #[test]
+fn a_master_that_only_answers_loading_is_reported_as_silent() {
+    let mut rig = Rig::new(following());
+    rig.fence = "-LOADING Redis is loading the dataset in memory\r\n".into();
+    rig.reconnect();
+    for step in 1..=30 {
+        rig.to(step * 100_000);
+        rig.refusal();
+    }
+    let silences = rig.engine.core.silences();
+    let master = silences.iter().find(|it| it.address == "a:1").expect("it is a master");
+    assert!(master.silent_us() >= 2_900_000, "{master:?}");
+}
+
+#[test]
 fn an_endless_reply_to_the_handshake_is_not_buffered_for_ever() {
     let mut rig = Rig::new(following());
     rig.fence = "$1000000\r\n".into();

@@ -321,6 +321,9 @@ impl Core {
         }
         let condition = Condition::of_reply(reply);
         self.note_refused_connection(backend, condition);
+        if condition == Some(Condition::Loading) {
+            self.note_no_service(backend);
+        }
         let handshake = &mut self.backends[backend].handshake;
         handshake.is_refused = reply.starts_with(b"-") && condition != Some(Condition::Loading);
         handshake.refusal = refusal;
@@ -338,7 +341,7 @@ impl Core {
         let Fence { epoch: fence, run, group } = greeted.copy.with_key(known, &present);
         let own = self.backends[backend].group;
         if self.settings.follows_group && ![0, own].contains(&group) {
-            self.note_wrong_server(backend);
+            self.note_no_service(backend);
             return Err(format!(
                 "the address leads to a server of group {group}, but belongs to group {own}: \
                  correct the host name, or remove the address from group {own}"
@@ -371,11 +374,11 @@ impl Core {
                  epoch {routed_by}"
             ));
         }
-        self.pass_run(backend, run, group).inspect_err(|_| self.note_wrong_server(backend))
+        self.pass_run(backend, run, group).inspect_err(|_| self.note_no_service(backend))
     }
 
-    /// The replies of another process are no sign of life of the server.
-    fn note_wrong_server(&mut self, backend: BackendId) {
+    /// The replies of another process, or of one that loads its data, count as silence.
+    fn note_no_service(&mut self, backend: BackendId) {
         let target = &mut self.backends[backend];
         target.times.heard_us = target.handshake.greeted.heard_us;
     }
