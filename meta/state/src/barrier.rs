@@ -65,6 +65,15 @@ fn may_answer(proxy: &pb::Proxy, epoch: u64) -> bool {
         && proxy.fenced_epoch <= proxy.acked_epoch
 }
 
+/// Whether a proxy may be running, and may use a group's master. One that was lost before the last
+/// barrier of that group is fenced off, and one that was lost before a failover has the old master.
+#[must_use]
+pub fn may_use(proxy: &pb::Proxy, group: &pb::Group) -> bool {
+    let newest = proxy.lost_epoch.max(proxy.acked_epoch);
+    let is_outdated = proxy.lost_epoch > 0 && newest < group.fence_epoch.max(group.failover_epoch);
+    proxy.presence() != pb::Presence::Stopped && !is_outdated
+}
+
 /// The connected proxies that have not acknowledged the epoch yet. A failover waits only for these.
 #[must_use]
 pub fn online_without(data: &pb::State, epoch: u64) -> Vec<String> {

@@ -64,6 +64,7 @@ pub(super) fn register(data: &mut pb::State, change: &pb::ProxyRegister) -> Resu
         acked_epoch: acked_epoch(known, change),
         // It is running, so barriers wait for it again.
         fenced_epoch: 0,
+        lost_epoch: 0,
         process: change.process,
         ignores_users: data.version >= version::V5 && change.protocol < version::V5,
     };
@@ -172,14 +173,17 @@ pub(super) fn online(data: &mut pb::State, change: &pb::ProxyOnline) -> Result<(
         format!("this process of proxy {} has stopped: register again", change.token)
     })?;
     proxy.set_presence(Presence::Online);
+    proxy.lost_epoch = 0;
     Ok(())
 }
 
 pub(super) fn offline(data: &mut pb::State, change: &pb::ProxyOffline) -> Result<(), Refusal> {
+    let epoch = if data.version >= version::V6 { data.epoch } else { 0 };
     let proxy = process_mut(data, &change.token, change.process)?;
     // When a proxy stops, its stream breaks afterwards, which must not overwrite `Stopped`.
     let stopped = change.stopped || proxy.presence() == Presence::Stopped;
     proxy.set_presence(if stopped { Presence::Stopped } else { Presence::Lost });
+    proxy.lost_epoch = if stopped { 0 } else { epoch };
     Ok(())
 }
 

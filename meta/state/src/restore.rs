@@ -144,7 +144,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
     restored.spares.retain(|_, spare| !spare.leaves && spare.former.is_none());
     for proxy in restored.proxies.values_mut() {
         proxy.set_presence(pb::Presence::Lost);
-        (proxy.acked_epoch, proxy.fenced_epoch) = (0, 0);
+        (proxy.acked_epoch, proxy.fenced_epoch, proxy.lost_epoch) = (0, 0, 0);
     }
     if restored.version >= version::V4 {
         // Any master may have been replaced since.

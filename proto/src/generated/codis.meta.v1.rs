@@ -1366,6 +1366,10 @@ pub struct Proxy {
     /// It is older than release 0.5, and has registered under cluster version 5.
     #[prost(bool, tag = "18")]
     pub ignores_users: bool,
+    /// Since cluster version 6: the state's epoch when the proxy was found lost. It has received no
+    /// later topology. 0 if it is not lost, or that is unknown.
+    #[prost(uint64, tag = "19")]
+    pub lost_epoch: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeavingProxy {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
 use codis_service::names::is_name;
+use codis_state::barrier;
 use codis_state::settings::{self, Setting};
 use codis_state::version::V5;
 
@@ -52,7 +53,7 @@ pub(crate) struct Group {
     pub(crate) has_sentinels: bool,
     /// Some of its servers have host names, which may move. Only from cluster version 5 on.
     pub(crate) has_names: bool,
-    /// The number of proxies that may be running.
+    /// The number of proxies that may use its master.
     pub(crate) proxies: usize,
     /// All its servers follow the leader of a standby, so they are only observed.
     pub(crate) is_of_standby: bool,
@@ -63,7 +64,6 @@ impl Group {
     pub(crate) fn of(state: &pb::State, id: u32) -> Option<Group> {
         let group = state.groups.get(&id)?;
         let (master, replicas) = group.servers.split_first()?;
-        let runs = |proxy: &&pb::Proxy| proxy.presence() != pb::Presence::Stopped;
         let time = |setting| Duration::from_micros(settings::number(state, setting));
         Some(Group {
             id,
@@ -85,7 +85,7 @@ impl Group {
             restarted_run_id: group.restarted_run_id.clone(),
             has_sentinels: !state.sentinels.is_empty(),
             has_names: state.version >= V5 && group.servers.iter().any(|it| is_name(&it.address)),
-            proxies: state.proxies.values().filter(runs).count(),
+            proxies: state.proxies.values().filter(|proxy| barrier::may_use(proxy, group)).count(),
             is_of_standby: codis_state::pairing::is_standby(state),
         })
     }

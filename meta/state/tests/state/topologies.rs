@@ -125,6 +125,21 @@ fn slots_can_stay_locked_until_the_replicas_follow_the_new_master() {
 }
 
 #[test]
+fn a_lost_proxy_may_use_a_master_until_a_later_barrier_or_failover_of_its_group() {
+    let proxy =
+        pb::Proxy { presence: pb::Presence::Lost.into(), lost_epoch: 7, ..Default::default() };
+    let may_use = |proxy: &pb::Proxy, fence_epoch, failover_epoch| {
+        let group = pb::Group { fence_epoch, failover_epoch, ..Default::default() };
+        codis_state::barrier::may_use(proxy, &group)
+    };
+    assert_eq!(
+        [(7, 7), (8, 0), (0, 8)].map(|it| may_use(&proxy, it.0, it.1)),
+        [true, false, false]
+    );
+    assert!(may_use(&pb::Proxy { lost_epoch: 0, ..proxy }, 8, 8), "its topology is unknown");
+}
+
+#[test]
 fn proxies_are_told_how_to_treat_scripts_and_whether_a_dead_master_is_replaced() {
     let mut cluster = Cluster::with_groups(1);
     let mut rules_after = |change| {

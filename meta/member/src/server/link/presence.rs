@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use codis_proto::REMOVED_KEY;
 use codis_proto::meta::v1 as pb;
+use codis_state::barrier;
+use codis_state::version::V6;
 use pb::Presence;
 use pb::command::Change;
 use tokio::sync::broadcast::Receiver;
@@ -27,8 +29,8 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the state and the streams are compared.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a stopped proxy stays on the list, for operators to see. Without a limit, containers
-/// that are replaced again and again would leave an entry each time.
+/// How long a proxy that has stopped or is fenced out stays on the list, for operators to see.
+/// Without a limit, containers that are replaced again and again would leave an entry each time.
 const STOPPED_KEPT: Duration = Duration::from_secs(3600);
 
 /// How many times the change for an ended stream is tried before the sweep takes over.
@@ -38,6 +40,16 @@ const OFFLINE_TRIES: usize = 3;
 struct Known {
     process: u64,
     presence: Presence,
+    /// It is lost, and can use no master of a group with slots.
+    is_fenced_out: bool,
+    /// It is lost, but the state does not say since which epoch, although it could.
+    lacks_epoch: bool,
+}
+
+impl Known {
+    fn is_gone(&self) -> bool {
+        self.presence == Presence::Stopped || self.is_fenced_out
+    }
 }
 
 /// The differences between the state and the open streams.
@@ -58,6 +70,7 @@ fn compare(state: &BTreeMap<String, Known>, open: &BTreeMap<String, u64>) -> Dif
         let process = (token.clone(), known.process);
         match (known.presence, open.get(token) == Some(&known.process)) {
             (Presence::Online, false) => difference.lost.push(process),
+            (Presence::Lost, false) if known.lacks_epoch => difference.lost.push(process),
             (Presence::Lost, true) => difference.back.push(process),
             _ => {}
         }
@@ -159,7 +172,11 @@ impl Links {
             }
         }
         for token in stopped_long_ago(stopped, &state, Instant::now()) {
-            self.forget(&token).await;
+            let force = state.get(&token).is_some_and(|known| known.is_fenced_out);
+            if !open.contains_key(&token) && !self.registry.expects(&token) {
+                // An error means that it is already removed, or has started again.
+                let _ = self.node.step(Change::ProxyRemove(pb::ProxyRemove { token, force })).await;
+            }
         }
         self.registry.keep_stats(|token| state.contains_key(token) || open.contains_key(token));
     }
@@ -176,7 +193,7 @@ impl Links {
 /// When this leader first saw each stopped process, by token and process.
 type Stopped = BTreeMap<(String, u64), Instant>;
 
-/// The proxies that stopped long enough ago to be removed from the list.
+/// The proxies that are gone for long enough to be removed from the list.
 fn stopped_long_ago(
     stopped: &mut Stopped,
     state: &BTreeMap<String, Known>,
@@ -184,11 +201,11 @@ fn stopped_long_ago(
 ) -> Vec<String> {
     let has_stopped = |(token, process): &(String, u64)| {
         let known = state.get(token);
-        known.is_some_and(|known| known.process == *process && known.presence == Presence::Stopped)
+        known.is_some_and(|known| known.process == *process && known.is_gone())
     };
     stopped.retain(|process, _| has_stopped(process));
     for (token, known) in state {
-        if known.presence == Presence::Stopped {
+        if known.is_gone() {
             stopped.entry((token.clone(), known.process)).or_insert(now);
         }
     }
@@ -197,8 +214,18 @@ fn stopped_long_ago(
 }
 
 fn known(data: &pb::State) -> BTreeMap<String, Known> {
+    let owners: BTreeSet<u32> =
+        data.slots.iter().map(|it| it.group).filter(|id| *id != 0).collect();
     let one = |(token, proxy): (&String, &pb::Proxy)| {
-        let known = Known { process: proxy.process, presence: proxy.presence() };
+        let (process, presence) = (proxy.process, proxy.presence());
+        let is_fenced_out = proxy.lost_epoch > 0
+            && !owners.is_empty()
+            && owners
+                .iter()
+                .flat_map(|id| data.groups.get(id))
+                .all(|it| !barrier::may_use(proxy, it));
+        let lacks_epoch = data.version >= V6 && proxy.lost_epoch == 0;
+        let known = Known { process, presence, is_fenced_out, lacks_epoch };
         (token.clone(), known)
     };
     data.proxies.iter().map(one).collect()
@@ -258,6 +285,20 @@ fn unknown(token: &str, is_removed: bool) -> Status {
 mod tests {
     use super::*;
 
+    fn proxy(process: u64, presence: Presence) -> Known {
+        Known { process, presence, is_fenced_out: false, lacks_epoch: false }
+    }
+
+    #[test]
+    fn a_lost_proxy_is_forgotten_only_if_it_is_fenced_out() {
+        let lost = |is_fenced_out| Known { is_fenced_out, ..proxy(1, Presence::Lost) };
+        let state =
+            BTreeMap::from([("dead".to_owned(), lost(true)), ("far".to_owned(), lost(false))]);
+        let (mut stopped, start) = (Stopped::new(), Instant::now());
+        assert!(stopped_long_ago(&mut stopped, &state, start).is_empty());
+        assert_eq!(stopped_long_ago(&mut stopped, &state, start + STOPPED_KEPT), ["dead"]);
+    }
+
     #[test]
     fn a_removal_is_still_known_in_the_next_round() {
         let change = Some(Change::ProxyRemove(pb::ProxyRemove { token: "p".into(), force: true }));
@@ -274,7 +315,7 @@ mod tests {
     #[test]
     fn a_proxy_that_has_stopped_stays_on_the_list_for_an_hour() {
         let state =
-            |process, presence| BTreeMap::from([("one".to_owned(), Known { process, presence })]);
+            |process, presence| BTreeMap::from([("one".to_owned(), proxy(process, presence))]);
         let (mut stopped, start) = (Stopped::new(), Instant::now());
         let mut after = |minutes: u64, process, presence| {
             let now = start + Duration::from_secs(60 * minutes);
@@ -292,7 +333,7 @@ mod tests {
 
     #[test]
     fn differences_between_the_state_and_the_streams_are_found() {
-        let known = |presence| Known { process: 1, presence };
+        let known = |presence| proxy(1, presence);
         let state = BTreeMap::from([
             ("here".to_owned(), known(Presence::Online)),
             ("silent".to_owned(), known(Presence::Online)),
