@@ -110,6 +110,14 @@ table! { (Severity, Effect, Remedy);
     ReplicaLags { role, server, group, seconds, bytes } Risk None CheckServer
         "{role} {server} of group {group} is {seconds} s and {bytes} bytes behind its master"
         "组 {group} 的{role} {server} 落后主节点 {seconds} 秒、{bytes} 字节";
+    SyncRepeats { server, group, count, reason } Risk None CheckServer
+        "replica {server} of group {group} has started its full sync {count} times without finishing it: {reason}"
+        "组 {group} 的从节点 {server} 已开始全量同步 {count} 次，但都没有完成：{reason}";
+    SnapshotStalled { role, server, group, seconds } Risk None CheckServer
+        "{role} {server} of group {group} writes a snapshot that has shown no progress for {seconds} s. Until it \
+         ends, the server saves nothing and syncs no replica. Check its disk, and kill its child process if that hangs"
+        "组 {group} 的{role} {server} 正在写入的快照已有 {seconds} 秒没有进展。在它结束之前，该服务器无法保存数据，\
+         也无法同步从节点。请检查其磁盘；若其子进程已挂起，请终止该进程";
     ServerOutOfMemory { role, server, group, used, max } Risk WriteErrors CheckServer
         "{role} {server} of group {group} refuses writes (OOM): it uses {used} bytes, its maxmemory is {max} and its \
          policy noeviction. Raise its maxmemory, or add a group"

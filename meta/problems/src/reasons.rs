@@ -164,6 +164,18 @@ table! { ();
     SyncWhenBack { reason } "{reason}: sync it when it is back" "{reason}：请在它恢复后同步它";
 
     // Why a server is not synced.
+    SyncOverflows {}
+        "its master has dropped it for the writes during the sync. Raise `client-output-buffer-limit replica` there"
+        "主节点因同步期间的写入过多而断开了它。请调高主节点的 `client-output-buffer-limit replica`";
+    SyncMayOverflow {}
+        "its master's log says why. Usually the writes during the sync exceed `client-output-buffer-limit replica`"
+        "原因见主节点的日志。通常是同步期间的写入超过了 `client-output-buffer-limit replica`";
+    SyncSnapshotFails {}
+        "its master's snapshots fail. Check that server's disk and log"
+        "主节点的快照失败。请检查该服务器的磁盘和日志";
+    SyncBreaks {}
+        "the logs of both servers say why. Check the replica's disk and memory, and `repl-timeout`"
+        "原因见两台服务器的日志。请检查从节点的磁盘、内存以及 `repl-timeout`";
     NoProgress { time, reason } "no progress for {time}: {reason}" "{time} 内没有进展：{reason}";
     CannotConnect {} "it cannot connect to the master: see the server's log" "它无法连接主节点：请查看该服务器的日志";
     SyncCancelled {} "an operator cancelled it before it started" "运维人员在它开始之前取消了它";

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use codis_problems::{Reason, reason};
+use codis_problems::{Code, Reason, reason};
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 use tokio::time::{Instant, sleep};
@@ -18,21 +18,16 @@ use super::failover::decide::sync::{SyncStep, decide};
 use super::failover::gate::{Expendable, Objection};
 use super::failover::group::Group;
 use super::failover::{act, observe};
-use super::server::{Guard, Marks, Masters, Observation, ServerError};
+use super::server::{Guard, Marks, Masters, Observation, Polled, ServerError};
 use crate::failover::inquiry;
 use crate::leader::member::{Lost, Member};
+use crate::timeouts;
 
 /// How often to check a server that is being filled.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The pause after the state has refused to begin a sync.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
-
-/// A sync fails when nothing has changed on the server for this long.
-const STUCK_AFTER: Duration = Duration::from_secs(60);
-
-/// A sync fails when it cannot begin for this long. Until then it delays promotions in its group.
-const BEGIN_MAX: Duration = Duration::from_secs(5);
 
 /// The next thing to do in a group.
 enum Task {
@@ -89,12 +84,16 @@ impl Attempt {
     }
 
     /// Records whether the server has made progress since the last check.
-    fn note(&mut self, seen: &Observation) {
+    fn note(&mut self, seen: &Observation, master: Option<&Polled>) {
         let info = &seen.info.replication;
         let progress = (info.sync_left_bytes, info.data_offset(), seen.is_copying());
         // A transfer does not always show its progress. Redis ends it if the master sends nothing.
         let is_copying = seen.is_copying() || seen.is_loading();
-        if progress != self.progress || is_copying {
+        // It may have to wait for another snapshot to end.
+        let is_stalled = |it: &Polled| it.problem.iter().any(|it| Code::SnapshotStalled.is_of(it));
+        let master = master.filter(|master| !is_stalled(master)).and_then(Polled::answer);
+        let is_queued = self.told && master.is_some_and(|master| master.is_filling(seen));
+        if progress != self.progress || is_copying || is_queued {
             self.progress = progress;
             self.since = Instant::now();
         }
@@ -163,7 +162,7 @@ async fn turn<M: Member, S: Masters>(
     let step = inquiry::until(context, &mut facts, |facts| decide(group, server, told, facts));
     let step = step.await?;
     let seen = facts.server(&server.address).ok().and_then(|answer| answer.as_ref().ok());
-    seen.inspect(|seen| attempt.note(seen));
+    seen.inspect(|seen| attempt.note(seen, facts.poll().get(&group.master.address)));
     let objection = match (step, seen) {
         (Ok(SyncStep::Done), _) => return Ok(Some(Ok(()))),
         (Ok(SyncStep::Follow(expendable)), Some(seen)) => {
@@ -182,7 +181,7 @@ async fn turn<M: Member, S: Masters>(
         Some(Objection::Wait(failure)) => attempt.failure = failure,
         None => {}
     }
-    let patience = if attempt.told { STUCK_AFTER } else { BEGIN_MAX };
+    let patience = timeouts::sync_without_progress(attempt.told);
     let stuck = attempt.since.elapsed() >= patience;
     Ok(stuck.then(|| {
         Err(reason!(NoProgress { time: format!("{patience:?}"), reason: attempt.failure }))
@@ -216,4 +215,24 @@ async fn follow<M: Member, S: Masters>(
         act::follow(context, expendable, Guard::AtMost(order)).await
     };
     Ok(followed.await.map_err(|error: ServerError| (&error).into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use codis_problems::problem;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sync_that_waits_for_a_snapshot_has_no_deadline_unless_that_snapshot_hangs() {
+        let seen = Observation::with_fields("role:slave tcp_port:2");
+        let master = Observation::with_fields("role:master slave0:ip=b,port=2,state=wait_bgsave");
+        let stalled =
+            problem!(SnapshotStalled { role: "master", server: "a:1", group: 1, seconds: 50 });
+        let mut attempt = Attempt { told: true, ..Attempt::new(1) };
+        for (problem, idle_s) in [(None, 0), (Some(stalled), 100)] {
+            tokio::time::advance(Duration::from_secs(100)).await;
+            attempt.note(&seen, Some(&Polled { problem, ..master.clone().into() }));
+            assert_eq!(attempt.since.elapsed().as_secs(), idle_s);
+        }
+    }
 }

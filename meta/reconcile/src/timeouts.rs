@@ -48,6 +48,12 @@ impl Wait {
     }
 }
 
+/// How long a sync may show no progress, and not be queued. Once it `has_begun`, that is Redis's
+/// own `repl-timeout`. Until then it only delays promotions in its group.
+pub(crate) const fn sync_without_progress(has_begun: bool) -> Duration {
+    Duration::from_secs(if has_begun { 60 } else { 5 })
+}
+
 /// The longest round trip among those that take part in a change of master.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Distance(Duration);

@@ -43,6 +43,11 @@ section! {
         saves: u64 = "rdb_saves",
         changes_since_save: u64 = "rdb_changes_since_last_save",
         is_saving: bool = "rdb_bgsave_in_progress",
+        /// For how long the child process of a snapshot or a rewrite has run, if there is one.
+        saving_s: u64 = "rdb_current_bgsave_time_sec",
+        rewriting_s: u64 = "aof_current_rewrite_time_sec",
+        /// How many keys that process has written, from Redis 6.2 on. It reports in steps of 1,024.
+        keys_saved: u64 = "current_save_keys_processed",
         /// A snapshot that is cancelled does not change it.
         is_last_save_ok: bool = "rdb_last_bgsave_status",
         /// When its last snapshot was complete. It begins as the time of the start.
@@ -77,6 +82,10 @@ section! {
         commands: u64 = "total_commands_processed",
         evicted_keys: u64 = "evicted_keys",
         expired_keys: u64 = "expired_keys",
+        /// How many full syncs it has begun as a master.
+        full_syncs: u64 = "sync_full",
+        /// How many connections it has closed for `client-output-buffer-limit`, from Redis 7.4 on.
+        buffer_overflows: u64 = "client_output_buffer_limit_disconnections",
         /// How many channels have subscribers.
         channels: u64 = "pubsub_channels",
         /// Commands of a master or of the AOF that have failed. Redis skips them, and confirms them

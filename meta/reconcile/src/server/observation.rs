@@ -228,6 +228,12 @@ impl Observation {
         self.info.replication.is_syncing == Some(true)
     }
 
+    /// Whether it lists a replica with the port of `other` that gets a snapshot, or waits for one.
+    pub(crate) fn is_filling(&self, other: &Self) -> bool {
+        let mut listed = self.info.replication.replicas.iter();
+        listed.any(|replica| !replica.is_online && Some(replica.port) == other.info.process.port)
+    }
+
     /// Whether it is known to keep an append-only file.
     pub(crate) fn has_aof(&self) -> bool {
         self.info.persistence.has_aof == Some(true)

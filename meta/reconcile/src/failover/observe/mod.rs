@@ -11,6 +11,7 @@ mod moved;
 pub(crate) mod poll;
 mod processes;
 mod reports;
+mod stalls;
 mod steps;
 
 use std::time::Duration;

@@ -18,6 +18,7 @@ use pb::command::Change;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::lags::Lags;
+use super::stalls::Stalls;
 use super::steps::{ServerProgress, Steps};
 use super::{Answer, contents, listed, observe_within, processes};
 use crate::Context;
@@ -53,6 +54,7 @@ const SERVERS_AT_A_TIME: usize = 128;
 #[derive(Default)]
 pub(crate) struct Rounds {
     lags: Lags,
+    stalls: Stalls,
     steps: Steps,
     count: u64,
     /// When the latest round began that [`now`] has made.
@@ -148,6 +150,7 @@ async fn round<M: Member, S: Masters>(
         polls.entry(address).or_insert(spare);
     }
     rounds.lags.measure(began, &places, &mut polls);
+    let mut stalls = rounds.stalls.find(&places, &polls);
     let before = context.polled();
     let is_unknown = |address: &String| polls.get(address).and_then(Polled::answer).is_none();
     let headless = groups.iter().filter(|it| it.is_of_standby || is_unknown(&it.master.address));
@@ -155,6 +158,11 @@ async fn round<M: Member, S: Masters>(
     for (group, address, is_master) in places {
         let Some(polled) = polls.get_mut(&address) else { continue };
         let problem = problems::condition(role(is_master), &address, group, polled);
+        // A sync that repeats is the cause of a lag, and of loading.
+        let problem = match stalls.remove(&address) {
+            Some(stall) if Code::SyncRepeats.is_of(&stall) => Some(stall),
+            stall => problem.or(stall),
+        };
         // Without the master's offset, a lag only shows for how long it has been unknown.
         let problem =
             problem.filter(|it| !(Code::ReplicaLags.is_of(it) && headless.contains(&group)));

@@ -301,7 +301,10 @@ fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<
         None if strays => {
             problem!(ReplicaStraysWhileMasterSilent { server, group, follows, master })
         }
-        _ if !facts.master_link_up => problem!(ReplicaDisconnected { server, group }),
+        _ if !facts.master_link_up => {
+            let details = Vec::from_iter(polled.filter(|it| Code::SyncRepeats.is_of(it)).cloned());
+            Problem { details, ..problem!(ReplicaDisconnected { server, group }) }
+        }
         _ if !reason.is_empty() => problem!(ReplicaUnsynced { server, group, reason }),
         _ if it.incomplete => problem!(ReplicaIncomplete { server, group, quoted }),
         _ => facts.problem.clone()?,

@@ -212,6 +212,17 @@ fn a_healthy_server_causes_no_warning() {
 }
 
 #[test]
+fn a_lost_link_is_explained_by_a_sync_that_repeats() {
+    let repeats = problem!(SyncRepeats { server: "b:2", group: 1, count: 3, reason: "why" });
+    let problem = Some(repeats.clone());
+    let replica = server(Some(api::ServerFacts { problem, ..facts("slave", "a:1", false) }));
+    let master = api::Server { addr: "a:1".to_owned(), ..server(None) };
+    let found = super::server(1, &replica, Some(&master)).expect("it has no link");
+    assert!(Code::ReplicaDisconnected.is_of(&found));
+    assert_eq!(found.details, [repeats]);
+}
+
+#[test]
 fn every_problem_of_a_server_is_reported() {
     let silent = api::ServerFacts { error: "refused".to_owned(), ..facts("slave", "a:1", true) };
     let mut unsynced = server(Some(facts("slave", "a:1", true)));
