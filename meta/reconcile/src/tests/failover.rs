@@ -120,6 +120,13 @@ fn in_many_short_histories_no_confirmed_write_is_lost() {
 }
 
 #[test]
+fn a_write_that_only_the_former_master_has_confirmed_survives_a_restart_of_its_successor() {
+    let plan =
+        Plan { storm: STORM_SHORT, evicts: true, ..Plan::new(3, Trouble::SuccessorRestarts) };
+    assert_eq!(run(84, plan).lost, [0; 0]);
+}
+
+#[test]
 fn full_caches_lose_no_confirmed_write_and_seldom_need_an_operator() {
     let one = |seed: u64| {
         let problems = [&TROUBLES[..], &[Trouble::SuccessorRestarts]].concat();

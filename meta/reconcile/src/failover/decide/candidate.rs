@@ -279,7 +279,9 @@ impl Candidate {
 
     /// Whether its data belongs to the group.
     pub(crate) fn has_own_data(&self) -> bool {
-        self.tenure != Tenure::New || self.link == Link::Master
+        // A former master that has copied its successor may never have been a replica before.
+        let has_copied = matches!(self.past, Past::Replaced { has_successors_data: true, .. });
+        self.tenure != Tenure::New || self.link == Link::Master || has_copied
     }
 
     /// Whether it may turn out to have the newest writes, once it answers or has loaded its data.
