@@ -53,6 +53,9 @@ table! { ();
     MasterRestarted { server, group }
         "the master {server} of group {group} was restarted, and may have lost writes"
         "组 {group} 的主节点 {server} 已重启，可能丢失了写入";
+    MasterReturned { server, group }
+        "the master {server} of group {group} was restarted with all its data"
+        "组 {group} 的主节点 {server} 已重启，数据完整";
     LossesAcknowledged { ids } "the loss {ids} is acknowledged" "已确认数据丢失 {ids}";
     RiskAccepted { code } "the risk {code} is acknowledged for all groups" "已为所有组确认风险 {code}";
     RiskAcceptedFor { code, group }

@@ -5,8 +5,8 @@
 //! stopped. These rules hold:
 //!
 //! - **Check before acting.** Before each command that changes which master a server follows, the
-//!   leader reads the state again (linearizable). The state must still be in the phase that calls
-//!   for the command.
+//!   leader reads the state again (linearizable), or commits a step. The state must still be in the
+//!   phase that calls for the command.
 //! - **Servers refuse former leaders.** A leader may freeze between that read and the command,
 //!   while another one is elected. So each server holds an *order* (an epoch) under a reserved key.
 //!   Every change runs in a transaction that the server itself aborts if its order is newer.

@@ -212,7 +212,7 @@ async fn follow<M: Member, S: Masters>(
             context.servers.forget_ticks(address).await?;
         }
         // The state was read just before, and said that this sync is running.
-        act::follow(context, expendable, Guard::AtMost(order)).await
+        act::follow(context, expendable, Guard::AtMost(order)).await.map(drop)
     };
     Ok(followed.await.map_err(|error: ServerError| (&error).into()))
 }

@@ -19,11 +19,13 @@ use crate::server::ServerError;
 /// requests in flight, the way back and the commit. One more is spare.
 const ACKNOWLEDGEMENT_ROUND_TRIPS: u32 = 4;
 
-/// A promotion needs about 30 round trips until it names the new master.
-const PROMOTION_ROUND_TRIPS: u32 = 48;
+/// A promotion needs 8 round trips until it names the new master. New connections and the rewrite of
+/// a configuration file double that.
+const PROMOTION_ROUND_TRIPS: u32 = 24;
 
-/// A replica needs about 12 round trips until it has its link to a new master.
-const ATTACHMENT_ROUND_TRIPS: u32 = 24;
+/// A replica needs 6 round trips until it has its link to a new master, or twice as many if it must
+/// be repaired first.
+const ATTACHMENT_ROUND_TRIPS: u32 = 16;
 
 /// How long somebody may take to answer, besides the time on the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -277,7 +277,10 @@ pub fn describe(change: &Change) -> Phrase {
         },
         Change::MasterRestarted(it) => {
             let pb::DataLoss { server, group, .. } = it.loss.clone().unwrap_or_default();
-            phrase!(MasterRestarted { server, group })
+            match it.has_all_data {
+                true => phrase!(MasterReturned { server, group }),
+                false => phrase!(MasterRestarted { server, group }),
+            }
         }
         Change::LossesAcknowledge(it) => phrase!(LossesAcknowledged { ids: listed(&it.ids) }),
         Change::RestoreCheck(it) => match &it.topology {

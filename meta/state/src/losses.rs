@@ -3,7 +3,7 @@
 
 use super::groups;
 use super::refusal::Refusal;
-use super::version::{self, V5};
+use super::version::{self, V5, V6};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::data_loss::{Cause, Extent};
@@ -142,7 +142,9 @@ pub(super) fn of_restart(
     if group.restarted_run_id != change.run_id {
         groups::get_mut(data, loss.group).restarted_run_id.clone_from(&change.run_id);
         let (hour, cause, successor) = (data.hours, Cause::Restart.into(), String::new());
-        add(data, pb::DataLoss { unix_ms, hour, cause, successor, omitted: 0, ..loss });
+        if !(change.has_all_data && data.version >= V6) {
+            add(data, pb::DataLoss { unix_ms, hour, cause, successor, omitted: 0, ..loss });
+        }
     }
     Ok(())
 }

@@ -2178,6 +2178,10 @@ pub struct MasterRestarted {
     /// The state fills in its id, its time and its cause.
     #[prost(message, optional, tag = "2")]
     pub loss: ::core::option::Option<DataLoss>,
+    /// The master has stopped cleanly, and has all its data. Only its run is recorded. Since cluster
+    /// version 6.
+    #[prost(bool, tag = "3")]
+    pub has_all_data: bool,
 }
 /// Removes losses from `State.losses`. Since cluster version 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -115,7 +115,8 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 outcome.notes.extend(admit_master(context, group, &admission).await?);
             }
             Action::Readmit(admission) => {
-                if let Err(error) = admit(context, &admission, group.id, group.fence).await {
+                let marks = Marks { fence: group.fence, order: 0 };
+                if let Err(error) = admit(context, &admission, group.id, marks).await {
                     tracing::debug!("replicas of group {} cannot reconnect: {error}", group.id);
                 }
             }
@@ -204,23 +205,28 @@ async fn record_loss<M: Member, S>(
     }
     let pb::DataLoss { server, lag_ms, keys, .. } = loss;
     let extent = loss.extent().as_str_name();
-    tracing::warn!(extent, lag_ms, ?keys, "the master {server} of group {id} was restarted");
+    match restart.has_all_data {
+        true => tracing::info!("the master {server} of group {id} was restarted with all its data"),
+        false => {
+            tracing::warn!(extent, lag_ms, ?keys, "the master {server} of group {id} was restarted")
+        }
+    }
     match group.version {
         V5.. => record(context, Change::MasterRestarted(restart)).await,
         _ => Ok(()),
     }
 }
 
-/// Lets replicas and proxies use a master, with a fence of at least `fence`. Fails if the server
+/// Lets replicas and proxies use a master, and raises its marks. Fails if the server
 /// has been restarted since the evidence was found.
 pub(crate) async fn admit<M, S: Masters>(
     context: &Context<M, S>,
     admission: &Admission,
     group: u32,
-    fence: u64,
+    marks: Marks,
 ) -> Result<(), ServerError> {
     let run = (admission.seen().stored_run_id(), group);
-    context.servers.admit(admission.address(), run, fence).await
+    context.servers.admit(admission.address(), run, marks).await
 }
 
 /// Corrects a server's setup. Returns whether the server has accepted that.
@@ -232,12 +238,12 @@ pub(super) async fn repair(
     servers.repair(address, repair).await
 }
 
-/// Makes a server follow a master, which replaces its data.
+/// Makes a server follow a master, which replaces its data. See [`crate::Servers::follow`].
 pub(crate) async fn follow<M, S: Masters>(
     context: &Context<M, S>,
     server: &Expendable,
     guard: Guard,
-) -> Result<(), ServerError> {
+) -> Result<bool, ServerError> {
     context.servers.follow(server.process(), Some(server.master()), guard).await
 }
 
@@ -291,7 +297,7 @@ async fn admit_master<M: Member, S: Masters>(
 ) -> Result<Option<Note>, Lost> {
     // A former leader must not admit a master that the current leader is about to replace.
     let Some(Group { id, fence, .. }) = unchanged(context, group).await? else { return Ok(None) };
-    let admitted = admit(context, admission, id, fence).await;
+    let admitted = admit(context, admission, id, Marks { fence, order: 0 }).await;
     let problem = |reason: &ServerError| {
         problem!(MasterNotAdmitted { server: admission.address(), group: id, reason })
     };

@@ -31,6 +31,7 @@ pub(crate) struct Master {
     pub(crate) served: Instant,
     /// Since when it has refused every connection.
     pub(crate) refuses: Option<Instant>,
+    pub(crate) outage: Outage,
     /// The run id in which it is admitted; empty until this is known.
     pub(crate) run_id: String,
     /// How far its data had come.
@@ -46,6 +47,17 @@ pub(crate) struct Master {
     pub(crate) waits: Option<Instant>,
     /// When it was last admitted again, for replicas that could not connect.
     pub(crate) readmitted: Option<Instant>,
+}
+
+/// What the checks have found since a master last served.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Outage {
+    /// A check has had an answer or a refusal. Later silence says nothing about the old process.
+    pub(crate) has_sign: bool,
+    /// It was silent before that.
+    pub(crate) was_silent: bool,
+    /// It may have answered proxies meanwhile.
+    pub(crate) may_have_served: bool,
 }
 
 /// One server of the group.
@@ -108,6 +120,7 @@ impl Master {
             unanswered: None,
             served: now,
             refuses: None,
+            outage: Outage::default(),
             run_id: String::new(),
             last: Last::default(),
             tick_min: 0,

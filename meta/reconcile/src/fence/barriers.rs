@@ -59,13 +59,14 @@ pub(crate) struct Fencing {
 /// the others their connections.
 ///
 /// `left` is how long clients may still wait. `sleep` is a parameter so that a simulation can
-/// provide the clock.
+/// provide the clock. For `next`, see [`fence::fence`].
 pub(crate) async fn bring_about<M: Member, S: Servers, Slept: Future<Output = ()>>(
     (member, servers, sleep): (&M, &S, &impl Fn(Duration) -> Slept),
     barrier: &Barrier,
     left: Duration,
     fencing: &mut Fencing,
     applied: u64,
+    next: impl Future<Output = ()>,
 ) -> Result<Option<Reason>, Lost> {
     if left.is_zero() {
         return Ok(Some(failure(&barrier.waiting, fencing)));
@@ -75,7 +76,7 @@ pub(crate) async fn bring_about<M: Member, S: Servers, Slept: Future<Output = ()
         member.applied_beyond(applied, grace).await;
         return Ok(None);
     }
-    let fence = pin!(fence::fence(member, servers, barrier.epoch, &barrier.waiting.groups));
+    let fence = pin!(fence::fence(member, servers, barrier.epoch, &barrier.waiting.groups, next));
     match select(fence, pin!(sleep(left))).await {
         Either::Left((Ok(()), _)) => fencing.failure = None,
         Either::Left((Err(AttemptError::Lost(lost)), _)) => return Err(lost),

@@ -17,13 +17,14 @@ use codis_proto::meta::v1 as pb;
 use codis_state::barrier;
 use codis_state::version::{V1, V6};
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use futures_util::stream;
 use pb::RefusalCode;
 use pb::command::Change;
 use tokio::time::sleep;
 
 use super::Context;
-use super::server::{Marks, Processes, ServerError, Servers};
+use super::server::{Processes, ServerError, Servers};
 use crate::leader::member::{AttemptError, Member};
 use crate::leader::problems::About;
 
@@ -54,30 +55,38 @@ pub(crate) fn up_to_date(state: &pb::State, epoch: u64) -> BTreeSet<u64> {
 }
 
 /// Shuts every process that has not acknowledged `epoch` out of the masters of `groups`, including
-/// unknown processes.
+/// unknown processes. The `next` step begins when they are out, right after the proposal that records
+/// that. So both are committed together.
 pub(crate) async fn fence<M: Member, S: Servers>(
     member: &M,
     servers: &S,
     epoch: u64,
     groups: &BTreeSet<u32>,
+    next: impl Future<Output = ()>,
 ) -> Result<(), AttemptError> {
-    let mut fenced = BTreeSet::new();
+    let (mut fenced, mut next) = (BTreeSet::new(), Some(next));
     for _ in 0..ATTEMPTS_MAX {
         let groups = groups.clone();
         let look = move |state: &pb::State| {
-            let of_v1 = (state.version == V1).then(|| barrier::waiting(state, epoch, &groups));
-            (masters(state, groups), up_to_date(state, epoch), of_v1)
+            let late = barrier::waiting(state, epoch, &groups).tokens;
+            (masters(state, groups), up_to_date(state, epoch), late, state.version == V1)
         };
-        let (masters, kept, of_v1) = member.read_linearizable(look).await?;
-        if let Some(waiting) = of_v1 {
-            return fence_v1(member, servers, epoch, waiting.tokens).await;
+        let mut seen = member.read_stale(look.clone()).await?;
+        // A proxy may have acknowledged to a newer leader.
+        if !seen.2.is_empty() || seen.3 {
+            seen = member.read_linearizable(look).await?;
+        }
+        let (masters, kept, late, is_v1) = seen;
+        if is_v1 {
+            return fence_v1(member, servers, epoch, late).await;
         }
         let open = masters.values().filter(|master| !fenced.contains(*master));
         let open: Vec<String> = open.cloned().collect();
         shut_out(servers, &open, epoch, &Processes::AllBut(kept)).await?;
         fenced.extend(open);
         let change = pb::FenceAdvance { epoch, masters, tokens: Vec::new() };
-        match member.step(Change::FenceAdvance(change), 0).await? {
+        let recorded = member.step(Change::FenceAdvance(change), 0);
+        match tokio::join!(biased; recorded, OptionFuture::from(next.take())).0? {
             Ok(_) => return Ok(()),
             // A master changed meanwhile, or a group is gone.
             Err(RefusalCode::EpochConflict | RefusalCode::GroupUnknown) => {}
@@ -133,8 +142,7 @@ pub(crate) async fn shut_out_of<S: Servers>(
     fence: u64,
     processes: &Processes,
 ) -> Result<(), ServerError> {
-    servers.raise(master, Marks { fence, order: 0 }).await?;
-    let killed = servers.kill_older(master, processes, fence).await?;
+    let killed = servers.fence(master, processes, fence).await?;
     if killed > 0 {
         tracing::warn!(
             "killed {killed} proxy connections to {master}: their topologies are older than epoch \

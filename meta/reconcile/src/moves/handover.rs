@@ -182,6 +182,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 left,
                 &mut fencing,
                 applied,
+                std::future::ready(()),
             );
             if let Some(reason) = given_up.await? {
                 return Err(Trouble::Unfit(reason));

@@ -574,7 +574,10 @@ mod tests {
         let visit = async || visit(&sockets, &address, "").await.expect("it answers");
         let mut link = visit().await;
         assert!(link.ensure_admitted(1, "").await.is_err());
-        servers.admit(&address, (&link.run_id, 1), 1).await.expect("it answers");
+        servers
+            .admit(&address, (&link.run_id, 1), crate::Marks { fence: 1, order: 0 })
+            .await
+            .expect("it answers");
         assert_eq!(link.ensure_admitted(1, "").await, Ok(()));
         assert!(link.ensure_admitted(2, "").await.is_err(), "its data is of another group");
         let snapshot = redis.snapshot();

@@ -14,7 +14,7 @@ use crate::Context;
 use crate::leader::member::Member;
 use crate::moves::Shut;
 use crate::server::recency::Recency;
-use crate::server::{Guard, Marks, Masters, Observation, Servers};
+use crate::server::{Guard, Marks, Masters, Observation, ServerError, Servers};
 use crate::timeouts::Wait;
 
 /// The replication stream of the previous master.
@@ -34,7 +34,7 @@ pub(super) async fn look_at_both<M: Member, S: Servers>(
 ) -> Result<(Observation, Observation), Reason> {
     let both = async {
         tokio::try_join!(
-            context.servers.observe(view.source()),
+            context.servers.inspect(view.source()),
             context.servers.observe(&view.target)
         )
     };
@@ -89,8 +89,7 @@ pub(super) async fn keep_movers_off<M: Member, S: Masters>(
     }
     let all_off = async {
         shut.emptied().await;
-        // Another leader has prepared it, and may have stopped the stream.
-        if !attempt.checked {
+        if attempt.may_find_pause {
             context.servers.resume_stream(&view.previous).await?;
         }
         context.servers.keep_movers_off(&view.previous, attempt.term).await
@@ -109,6 +108,10 @@ pub(super) async fn catch_up<M: Member, S: Masters>(
     (previous, target): (&Observation, &Observation),
 ) -> Result<Guard, Reason> {
     check_both(view, previous, target)?;
+    if previous.order() > view.epoch {
+        let (held, order) = (previous.order(), view.epoch);
+        return Err(reason!(Outranked { server: view.source(), held, order }));
+    }
     let is_level = target.has_all_of(previous);
     let may_leave = match attempt.stream {
         Stream::Flowing => false,
@@ -131,7 +134,7 @@ pub(super) async fn catch_up<M: Member, S: Masters>(
 }
 
 /// Writes the order, and stops the stream after it if that is possible.
-async fn end_stream<M, S: Masters>(
+pub(super) async fn end_stream<M, S: Masters>(
     context: &Context<M, S>,
     view: &View,
     attempt: &mut Attempt,
@@ -141,28 +144,16 @@ async fn end_stream<M, S: Masters>(
         attempt.in_time(servers.resume_stream(source)).await?;
         attempt.stream = Stream::Flowing;
     }
-    raise_order(context, attempt, source, Marks { fence: 0, order: view.epoch }).await?;
-    if attempt.stream == Stream::Flowing {
-        // If the reply is lost, the stream may have stopped all the same.
-        attempt.stream = Stream::Stopped;
-        let length = view.barrier.length + Wait::Usual.length();
-        if !attempt.in_time(servers.stop_stream(source, length)).await? {
-            attempt.stream = Stream::Unstoppable;
-        }
+    if attempt.stream == Stream::Unstoppable {
+        let marks = Marks { fence: 0, order: view.epoch };
+        let held = attempt.in_time(servers.raise(source, marks)).await?.order;
+        return ServerError::unless_order(source, held, view.epoch).map_err(|it| Reason::from(&it));
+    }
+    // If the reply is lost, the stream may have stopped all the same.
+    attempt.stream = Stream::Stopped;
+    let length = view.barrier.length + Wait::Usual.length();
+    if !attempt.in_time(servers.stop_stream(source, view.epoch, length)).await? {
+        attempt.stream = Stream::Unstoppable;
     }
     Ok(())
-}
-
-/// Raises the marks of a server. Fails if it holds another order afterwards.
-pub(super) async fn raise_order<M, S: Servers>(
-    context: &Context<M, S>,
-    attempt: &Attempt,
-    address: &str,
-    marks: Marks,
-) -> Result<(), Reason> {
-    let held = attempt.in_time(context.servers.raise(address, marks)).await?.order;
-    if held == marks.order {
-        return Ok(());
-    }
-    Err(reason!(Outranked { server: address, held, order: marks.order }))
 }

@@ -11,13 +11,13 @@
 use codis_problems::reason;
 
 use super::view::View;
-use super::{Attempt, still_prepared};
+use super::{Attempt, is_current};
 use crate::Context;
 use crate::failover::gate::{self, Admission, Ground, Objection};
 use crate::failover::inquiry;
 use crate::failover::{act, observe};
 use crate::leader::member::{AttemptError, Member};
-use crate::server::{Guard, Masters};
+use crate::server::{Guard, Marks, Masters};
 
 /// Takes the next step towards a link from the target to its donor. The error says what is still
 /// missing.
@@ -54,15 +54,16 @@ pub(super) async fn connect<M: Member, S: Masters>(
         }
         false => None,
     };
-    if still_prepared(context, view).await?.is_none() {
+    if !is_current(context, view).await? {
         return Err(waits.into());
     }
     let step = async {
         if let Some(target) = expendable {
-            return act::follow(context, &target, guard).await;
+            return act::follow(context, &target, guard).await.map(drop);
         }
         context.servers.follow(admission.process(), None, guard).await?;
-        act::admit(context, &admission, view.group, view.state_epoch).await
+        act::admit(context, &admission, view.group, Marks { fence: view.state_epoch, order: 0 })
+            .await
     };
     attempt.in_time(step).await?;
     Err(waits.into())

@@ -2,25 +2,28 @@
 //!
 //! The steps, and what each leader may do, are in `state/promotion.rs`. E is the promotion's epoch.
 //!
-//! 1. *Preparing.* Proxies acknowledge E, and all others are fenced off. After that no client
-//!    command is in flight to the group.
-//! 2. *Prepared.* No keys move to or from the group any more. The leader waits for its own moves,
-//!    and the servers refuse the moves of older leaders. Then the order E is written on the
-//!    previous master, after the last write of any client. Replication keeps the order of writes,
-//!    so a target that has received it has everything before it. The previous master's stream is
-//!    then stopped, and the target gets the rest too: see [`catch_up`].
+//! 1. *Preparing.* No keys move to or from the group any more. The leader waits for its own moves,
+//!    and the servers refuse the moves of older leaders. Proxies acknowledge E, and all others are
+//!    fenced off. After that no client command is in flight to the group.
+//! 2. *Prepared* is committed. Meanwhile the order E is written on the previous master, after the
+//!    last write of any client. Replication keeps the order of writes, so a target that has
+//!    received it has everything before it. The previous master's stream is then stopped, and the
+//!    target gets the rest too: see [`catch_up`].
 //! 3. The target stops following **if its order is exactly E**. The target itself checks this, in
 //!    one transaction.
 //! 4. The target gets the *final order* E+1, which only a master accepts. From then on,
 //!    neither this promotion nor an older change can make it follow again.
-//! 5. *Finished* is committed: the topology names the target. Its tick is raised, then the other
-//!    servers are made to follow it. So whoever has followed it has a later tick than the rest.
+//! 5. *Finished* is committed: the topology names the target. Its tick is raised, and the other
+//!    servers are made to follow it. So whoever has its writes has a later tick than the rest.
 //! 6. Clients are *released* when those servers have their links. So these resume from the backlog,
 //!    and the first write has replicas.
 //!
+//! Clients wait meanwhile, so each step is one round trip. The servers are read, and the leadership
+//! is checked, while an earlier step waits.
+//!
 //! **A new leader** may find in Prepared a target that still follows, and continues at step 2. Or
 //! the target is a master with order E or E+1. Such a target has all data. The order E has existed
-//! only since the promotion was prepared, and reached the target from the previous master. Clients
+//! only since the barrier was passed, and reached the target from the previous master. Clients
 //! of that master have been waiting ever since, or the promotion would not be in Prepared. So the
 //! leader continues at step 4. A master *without* that order was not made by the reconciler, which
 //! leaves it alone.
@@ -54,12 +57,15 @@ mod shutdown;
 mod view;
 
 use std::collections::BTreeSet;
+use std::mem::take;
 use std::time::Duration;
 
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
 use codis_state::version::{V5, V6};
+use futures_util::FutureExt as _;
+use futures_util::future::OptionFuture;
 use pb::command::Change;
 use pb::data_loss::{Cause, Extent};
 use pb::promotion::Phase;
@@ -69,14 +75,15 @@ use super::failover::act;
 use super::failover::decide::lineage::first_tick;
 use super::failover::gate::{Admission, Superseded};
 use super::moves::Shut;
-use super::server::{Guard, Marks, Masters, ServerError, Servers};
+use super::server::{Guard, Marks, Masters, Observation, ServerError, Servers};
 use crate::fence::barriers;
 use crate::leader::member::{AttemptError, Lost, Member};
 use crate::leader::problems::About;
+use crate::server::findings::Finding;
 use crate::server::recency::Recency;
 use crate::timeouts::Wait;
 use crate::{Context, poll};
-use catch_up::{Stream, catch_up, check_both, keep_movers_off, look_at_both, raise_order};
+use catch_up::{Stream, catch_up, check_both, end_stream, keep_movers_off, look_at_both};
 use view::View;
 
 /// How often to check the target while it catches up.
@@ -98,6 +105,10 @@ struct Attempt {
     /// true except in a failover.
     has_previous: bool,
     stream: Stream,
+    /// Another leader may have stopped it.
+    may_find_pause: bool,
+    /// The answers of the servers while this leader committed Finished.
+    inspected: Vec<(String, Observation)>,
     /// The tick of the new master has been raised, and these servers follow it.
     has_tick: bool,
     attached: BTreeSet<String>,
@@ -122,6 +133,8 @@ impl Attempt {
                 true => Stream::Unstoppable,
                 false => Stream::Flowing,
             },
+            may_find_pause: true,
+            inspected: Vec::new(),
             has_tick: false,
             attached: BTreeSet::new(),
             term,
@@ -162,16 +175,14 @@ pub(super) async fn drive<M: Member, S: Masters>(
     let mut attempt: Option<Attempt> = None;
     let mut shut = None;
     loop {
-        let (applied, asked) = (context.member.applied(), Instant::now());
-        let read = move |state: &pb::State| View::of(state, id);
-        // Each command that changes a role has a linearizable read of its own.
-        let view = match attempt {
-            Some(_) => context.member.read_stale(read).await?,
-            None => context.member.read_linearizable(read).await?,
-        };
+        let applied = context.member.applied();
+        // Each command that changes a role has a check of its own.
+        let view = context.member.read_stale(move |state| View::of(state, id)).await?;
         let Some(mut view) = view else { return Ok(()) };
-        if attempt.is_none() {
-            context.servers.timeouts().majority.note(asked.elapsed());
+        // Clients would wait for it at the start of a planned promotion, which checks meanwhile.
+        let is_checked_later = !view.is_failover && matches!(view.phase, Phase::Preparing(_));
+        if attempt.is_none() && !is_checked_later && !is_current(context, &view).await? {
+            continue;
         }
         view.measure(context.servers.timeouts());
         // Held to the end, because moves must check again which server is the master.
@@ -183,7 +194,7 @@ pub(super) async fn drive<M: Member, S: Masters>(
         };
         attempt.deadline = attempt.deadline.max(attempt.began + view.barrier.length);
         let failed = match view.phase {
-            Phase::Preparing(_) => preparing(context, &view, attempt, applied).await?,
+            Phase::Preparing(_) => preparing(context, &view, attempt, (shut, applied)).await?,
             Phase::Prepared(_) => prepared(context, &view, attempt, shut).await?,
             Phase::Finished(pb::promotion::Finished { holds_clients: true }) => {
                 release(context, &view, attempt).await?;
@@ -205,7 +216,7 @@ async fn preparing<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
     attempt: &mut Attempt,
-    applied: u64,
+    (shut, applied): (&Shut<'_>, u64),
 ) -> Result<Option<Reason>, Lost> {
     if !attempt.checked {
         if view.shutdown {
@@ -220,24 +231,53 @@ async fn preparing<M: Member, S: Masters>(
             }
             attempt.has_previous = is_fenced && !view.cut_off;
         } else {
-            let both = look_at_both(context, view, attempt).await;
+            let (both, is_current) =
+                tokio::join!(look_at_both(context, view, attempt), is_current(context, view));
+            if !is_current? {
+                return Ok(None);
+            }
             let fit = both.and_then(|(master, target)| {
+                attempt.may_find_pause =
+                    master.has(Finding::StreamStopped) || master.has(Finding::NoUsers);
                 check_both(view, &master, &target)?;
                 view.refuse_too_small(&master, &target)
             });
             if let Err(reason) = fit {
                 return Ok(Some(reason));
             }
+            // A failure is tried again in Prepared.
+            let _ = keep_movers_off(context, view, attempt, shut).await;
         }
         attempt.checked = true;
     }
     if view.barrier.is_over() {
-        advance(context, step(view, pb::PromoteStep::Prepared), 0).await?;
-        return Ok(None);
+        return prepare(context, view, attempt).await.map(|()| None);
     }
     let left = attempt.deadline.saturating_duration_since(Instant::now());
-    let means = (&context.member, &context.servers, &sleep);
-    barriers::bring_about(means, &view.barrier, left, &mut attempt.fencing, applied).await
+    let (means, mut fencing) =
+        ((&context.member, &context.servers, &sleep), take(&mut attempt.fencing));
+    let next = prepare(context, view, attempt).map(drop);
+    let failed =
+        barriers::bring_about(means, &view.barrier, left, &mut fencing, applied, next).await;
+    attempt.fencing = fencing;
+    failed
+}
+
+/// Proposes Prepared, once the barrier is passed. The previous master's stream ends meanwhile.
+async fn prepare<M: Member, S: Masters>(
+    context: &Context<M, S>,
+    view: &View,
+    attempt: &mut Attempt,
+) -> Result<(), Lost> {
+    let ended = async {
+        if attempt.stream == Stream::Flowing && attempt.without_movers {
+            // A failure is tried again in Prepared.
+            let _ = end_stream(context, view, attempt).await;
+        }
+    };
+    tokio::join!(biased; advance(context, step(view, pb::PromoteStep::Prepared), 0), ended)
+        .0
+        .map(drop)
 }
 
 /// Lets the target catch up and stop following. The result is the reason to abort the promotion, if
@@ -280,8 +320,11 @@ async fn hand_over<M: Member, S: Masters>(
             false => Err(reason!(NoAnswer { server: view.previous })),
         }
     };
-    let (seen, previous) =
-        tokio::join!(attempt.in_time(context.servers.observe(&view.target)), previous);
+    let seen = attempt.in_time(context.servers.inspect(&view.target));
+    let (seen, previous, is_current) = tokio::join!(seen, previous, is_current(context, view));
+    if !is_current? {
+        return Ok(());
+    }
     // Another leader may have told a target that does not answer to stop following.
     attempt.told |= seen.is_err();
     let seen = seen?;
@@ -315,37 +358,33 @@ async fn hand_over<M: Member, S: Masters>(
                 Guard::AtMost(view.epoch)
             }
         };
-        if still_prepared(context, view).await?.is_none() {
-            return Ok(());
-        }
         attempt.told = true;
         attempt.in_time(context.servers.follow(admission.process(), None, guard)).await?;
     }
     name_target(context, view, attempt, &admission).await
 }
 
-/// Reads the state again. Returns the promotion if this member is the leader and the promotion is
-/// still prepared.
-async fn still_prepared<M: Member, S: Servers>(
+/// Whether the promotion is still in its phase. Fails unless this member is the leader.
+async fn is_current<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
-) -> Result<Option<View>, Lost> {
-    let (id, epoch) = (view.group, view.epoch);
-    let view = context.member.read_linearizable(move |state| View::of(state, id)).await?;
-    Ok(view.filter(|view| view.epoch == epoch && matches!(view.phase, Phase::Prepared(_))))
+) -> Result<bool, Lost> {
+    let asked = Instant::now();
+    let now = context.member.read_linearizable(view.in_same_phase()).await?;
+    context.servers.timeouts().majority.note(asked.elapsed());
+    Ok(now.is_some())
 }
 
 /// Gives the final order to the target, which has stopped following, and makes it the master.
 async fn name_target<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
-    attempt: &Attempt,
+    attempt: &mut Attempt,
     admission: &Admission,
 ) -> Result<(), AttemptError> {
-    let Some(view) = still_prepared(context, view).await? else { return Ok(()) };
-    attempt.in_time(act::admit(context, admission, view.group, view.state_epoch)).await?;
+    let Some(view) = context.member.read_stale(view.in_same_phase()).await? else { return Ok(()) };
     let marks = Marks { fence: view.state_epoch, order: view.final_order() };
-    raise_order(context, attempt, &view.target, marks).await?;
+    attempt.in_time(act::admit(context, admission, view.group, marks)).await?;
     // An operator or a sentinel has chosen it, and nobody knows what the previous master had.
     let is_unchecked = view.data == Recency::Empty && !attempt.has_previous;
     let (poll, after) = (context.polled(), admission.seen().keys_of_clients());
@@ -362,7 +401,10 @@ async fn name_target<M: Member, S: Masters>(
             && (attempt.stream != Stream::Unstoppable || admission.seen().min_replicas().is_some()),
         ..step(&view, pb::PromoteStep::Finished)
     };
-    if advance(context, last, view.state_epoch).await? {
+    let inspected = OptionFuture::from(last.holds_clients.then(|| follow::inspect(context, &view)));
+    let (is_named, inspected) = tokio::join!(advance(context, last, view.state_epoch), inspected);
+    if is_named? {
+        attempt.inspected = inspected.unwrap_or_default();
         let View { group, target, previous, servers, .. } = view;
         context.problems.set(About::Unprotected(target.clone()), None);
         context.problems.set(About::Link(target.clone()), None);
@@ -411,7 +453,7 @@ async fn abort<M: Member, S: Masters>(
     let change = pb::GroupPromoteAbort { group: *group, epoch: *epoch, reason: reason.to_string() };
     // Another leader may have stopped the stream.
     let resumed = async {
-        if !view.is_failover && matches!(view.phase, Phase::Prepared(_)) {
+        if !view.is_failover {
             act::resume_stream(context, previous).await;
         }
     };
@@ -449,7 +491,10 @@ async fn raise_tick<M, S: Masters>(context: &Context<M, S>, view: &View, attempt
     }
     let raised = async {
         // The data of a restarted master is compared first, see `reconcile`.
-        let seen = context.servers.observe(&view.target).await.ok();
+        let seen = match attempt.inspected.iter().find(|(address, _)| *address == view.target) {
+            Some((_, seen)) => Some(seen.clone()),
+            None => context.servers.observe(&view.target).await.ok(),
+        };
         if let Some(seen) = seen.filter(|seen| seen.is_master() && seen.is_admitted) {
             let raise = (seen.stored_run_id(), first_tick(&seen).max(seen.tick + 1));
             context.servers.check_health(&view.target, Some(raise)).await;
@@ -466,9 +511,12 @@ async fn release<M: Member, S: Masters>(
     view: &View,
     attempt: &mut Attempt,
 ) -> Result<(), Lost> {
-    raise_tick(context, view, attempt).await;
     let until = attempt.deadline.max(Instant::now() + view.distance.attachment());
-    attempt.attached = follow::answering(context, view, until).await?;
+    let inspected = attempt.inspected.clone();
+    let attached = follow::answering(context, view, &inspected, until);
+    // No client writes before both have ended.
+    attempt.attached = tokio::join!(biased; attached, raise_tick(context, view, attempt)).0?;
+    attempt.inspected.clear();
     advance(context, step(view, pb::PromoteStep::Released), 0).await.map(drop)
 }
 

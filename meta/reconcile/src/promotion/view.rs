@@ -75,6 +75,13 @@ impl View {
         })
     }
 
+    /// Reads the same promotion from a later state, unless its phase has changed.
+    pub(super) fn in_same_phase(&self) -> impl FnOnce(&pb::State) -> Option<View> + use<> {
+        let (id, epoch, phase) = (self.group, self.epoch, self.phase);
+        let is_it = move |it: &View| it.epoch == epoch && it.phase == phase;
+        move |state| View::of(state, id).filter(is_it)
+    }
+
     /// Adds the time that the network takes to the barrier's deadline.
     pub(super) fn measure(&mut self, timeouts: &Timeouts) {
         let servers = self.servers.replicas.iter().chain([&self.servers.master]);

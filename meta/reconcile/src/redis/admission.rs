@@ -22,7 +22,7 @@
 
 use codis_client::good;
 use codis_conventions::info::{Info, Replication};
-use codis_conventions::reserved::{FENCE_KEY, ORDER_KEY, TICK_KEY};
+use codis_conventions::reserved::{FENCE_KEY, TICK_KEY};
 use codis_conventions::server_errors::Condition;
 use codis_problems::{Reason, reason};
 use codis_state::version::V4;
@@ -36,14 +36,17 @@ use crate::redis::config_file::{self, DUE, STARTED_AS_REPLICA};
 use crate::redis::copies::Copies;
 use crate::redis::marks::{StoredMarks, insist, numbers, raise_marks};
 use crate::redis::password::hashed;
+use crate::redis::proven::Proven;
 use crate::redis::servers::RedisServers;
 use crate::redis::settings::{
     LOGIN_USER as USER, forget_login_of_master, is_user_on, master_user, ordinary_login, set,
     setting, transact, transact_even_if_full, user_has,
 };
-use crate::redis::setup::Setup;
+use crate::redis::setup::{Setup, watch_order};
 use crate::redis::{CallError, CallResult, Client, Request, Value, request, saved_user, stream};
-use crate::server::{HealthCheck, Masters, Observation, Offset, ProcessAt, Repair, ServerError};
+use crate::server::{
+    HealthCheck, Marks, Masters, Observation, Offset, ProcessAt, Repair, ServerError, Servers,
+};
 use crate::timeouts::{Timeouts, Wait};
 
 /// The password of a replica that must not reconnect to its master.
@@ -86,7 +89,7 @@ async fn try_reconnect(
 ) -> CallResult<()> {
     let word = replicaof(connection).await?;
     // The order changes when the server becomes the master. Then it must not follow again.
-    let questions = [request(&["WATCH", ORDER_KEY]), request(&["INFO", "replication"])];
+    let questions = [&watch_order()[..], &[request(&["INFO", "replication"])]].concat();
     let info = connection.calls(&questions).await?.pop().ok_or_else(CallError::odd)?;
     let change = match Replication::parse(&info.into_text()).master() {
         // REPLICAOF does nothing if it names the master that the server has already. Nothing
@@ -136,16 +139,23 @@ impl RedisServers {
     pub(super) async fn access(&self, master: ProcessAt<'_>) -> Result<Access, ServerError> {
         self.call(master.address, "ACL GETUSER", async |mut connection| {
             connection.ensure(master)?;
-            let question = vec![request(&["ACL", "GETUSER", USER])];
-            let (copies, mut user) =
-                Copies::read_between(&mut connection, self.seal(), question, Vec::new()).await?;
-            let user = user.pop().ok_or_else(CallError::odd)?;
+            let (admitted, user) = if let Some(setup) = connection.take_setup() {
+                let known = (setup.held.copies.fence().admitted, setup.login_user.clone());
+                connection.keep(setup);
+                known
+            } else {
+                let question = vec![request(&["ACL", "GETUSER", USER])];
+                let (copies, mut user) =
+                    Copies::read_between(&mut connection, self.seal(), question, Vec::new())
+                        .await?;
+                (copies.fence().admitted, user.pop().ok_or_else(CallError::odd)?)
+            };
             match is_user_on(&user) {
                 None => return Ok(Access::NoUsers),
                 Some(false) => return Ok(Access::Closed),
                 Some(true) => {}
             }
-            let Some(group) = copies.fence().admitted.filter(|_| self.version() >= V4) else {
+            let Some(group) = admitted.filter(|_| self.version() >= V4) else {
                 return Ok(Access::Password(self.replica_password()));
             };
             // An older release may have admitted it.
@@ -161,12 +171,12 @@ impl RedisServers {
 
     /// Removes `replicaof` from the configuration file of a master, if it has that from its time as
     /// a replica. Returns its setup after that.
-    async fn rewrite_if_due(&self, connection: &mut Client, address: &str) -> CallResult<Setup> {
+    async fn rewrite_if_due(&self, connection: &mut Proven, address: &str) -> CallResult<Setup> {
         let mut setup = Setup::read(connection, self, false).await?;
         let is_due =
             setup.held.copies.is_master && config_file::prepare_by(connection, &mut setup).await?;
         // A rewrite would disconnect replicas that are admitted already.
-        if !is_due || setup.has_login_user == Some(true) {
+        if !is_due || setup.has_login_user() == Some(true) {
             return Ok(setup);
         }
         // Its `replicaof` may be an argument. With our login in its file, a former master refuses
@@ -299,11 +309,18 @@ impl Masters for RedisServers {
         .await
     }
 
-    async fn stop_stream(&self, address: &str, length: Duration) -> Result<bool, ServerError> {
-        self.call(address, "CLIENT PAUSE", async |mut connection| {
-            stream::stop(&mut connection, self.seal(), length).await
-        })
-        .await
+    async fn stop_stream(
+        &self,
+        address: &str,
+        order: u64,
+        length: Duration,
+    ) -> Result<bool, ServerError> {
+        let stopped = self.call(address, "EVAL", async |mut connection| {
+            let mut setup = Setup::read(&mut connection, self, false).await?;
+            stream::stop(&mut connection, &mut setup, order, length).await
+        });
+        let (held, is_stopped) = stopped.await?;
+        ServerError::unless_order(address, held, order).map(|()| is_stopped)
     }
 
     async fn resume_stream(&self, address: &str) -> Result<(), ServerError> {
@@ -360,13 +377,12 @@ impl Masters for RedisServers {
         &self,
         address: &str,
         (run_id, group): (&str, u32),
-        fence: u64,
+        marks: Marks,
     ) -> Result<(), ServerError> {
-        let what = "EVAL";
-        self.call(address, what, async |mut connection| {
+        let held = self.call(address, "EVAL", async |mut connection| {
             connection.ensure(ProcessAt { address, run_id })?;
             if self.is_v1() {
-                return Ok(());
+                return Ok(None);
             }
             let mut setup = self.rewrite_if_due(&mut connection, address).await?;
             let mut requests = saved_user::note_harmless(&setup);
@@ -376,9 +392,18 @@ impl Masters for RedisServers {
             }
             // The user comes first, because a master may refuse writes until it has replicas.
             requests.push(self.replica_user(group));
-            setup.held.admit(&mut connection, requests, (group, fence), &self.secret).await
-        })
-        .await
+            setup
+                .held
+                .admit(&mut connection, requests, (group, marks), &self.secret)
+                .await
+                .map(Some)
+        });
+        let held = match held.await? {
+            _ if marks.order == 0 => return Ok(()),
+            Some(held) => held,
+            None => self.raise(address, marks).await?.order,
+        };
+        ServerError::unless_order(address, held, marks.order)
     }
 
     async fn cut_off(&self, replica: &str) -> Result<(), ServerError> {

@@ -1,5 +1,6 @@
 //! What the leader asks Redis servers, and makes them do.
 
+use codis_client::good;
 use codis_conventions::info::client_field;
 use codis_conventions::server_errors::Condition;
 use std::collections::BTreeMap;
@@ -8,20 +9,19 @@ use codis_conventions::connection;
 use codis_conventions::copies::ADMITTED;
 use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, ORDER_KEY, TICK_KEY, WAIT_KEY};
 use codis_problems::Problem;
-use tokio::time::Instant;
 
 use crate::Unfit;
 use crate::moves::older_mover;
 use crate::redis::config_file;
 use crate::redis::copies::Copies;
 use crate::redis::follow::refuse_outranked;
-use crate::redis::marks::{self, COPIED, StoredMarks, TAKE_OVER, raise_marks, write_marks};
+use crate::redis::marks::{self, COPIED, Sequel, StoredMarks, TAKE_OVER, raise_marks, write_marks};
 use crate::redis::needed;
 use crate::redis::servers::RedisServers;
 use crate::redis::settings::transact;
+use crate::redis::setup::{Setup, watch_order};
 use crate::redis::{CallError, CallResult, Client, Request, Value, request};
 use crate::server::{Guard, Marks, Observation, ProcessAt, Processes, ServerError, Servers};
-use crate::timeouts::Wait;
 
 /// What other groups have left on a server, and their proxies that still use it.
 #[derive(Debug, Default)]
@@ -98,6 +98,28 @@ impl RedisServers {
         .await
     }
 
+    /// Raises a mark, and then kills the connections whose ids `older` finds in their lines of
+    /// CLIENT LIST. Returns the resulting mark, and how many were killed.
+    async fn raise_and_kill(
+        &self,
+        address: &str,
+        mark: (&str, u64),
+        older: impl Fn(&str) -> Option<String>,
+    ) -> Result<(u64, usize), ServerError> {
+        self.call(address, "EVAL", async |mut connection| {
+            let mut setup = Setup::read(&mut connection, self, false).await?;
+            let list = Sequel { requests: vec![request(&["CLIENT", "LIST"])], undo: Vec::new() };
+            let ([held], mut list) =
+                marks::raise(&mut connection, &mut setup.held.copies, [mark], list).await?;
+            let list = good(list.pop().ok_or_else(CallError::odd)?)?.into_text();
+            let ids: Vec<String> = list.lines().filter_map(&older).collect();
+            let killed = kill(&mut connection, ids.iter()).await?;
+            connection.keep(setup);
+            Ok((held, killed))
+        })
+        .await
+    }
+
     /// Deletes all keys of the process `run_id`, if the order on it satisfies `guard`.
     pub(crate) async fn flush(
         &self,
@@ -132,23 +154,19 @@ impl RedisServers {
 
 impl Servers for RedisServers {
     async fn observe(&self, address: &str) -> Result<Observation, ServerError> {
-        let (is_kept, began) = (self.has_kept(address), Instant::now());
-        match self.observe_once(address).await {
-            // A restart breaks the kept connection. That says nothing about the server as it is
-            // now.
-            Err(ServerError::Silent { .. })
-                if is_kept && began.elapsed() < Wait::Urgent.length() =>
-            {
-                self.observe_once(address).await
-            }
-            seen => seen,
-        }
+        self.look_at(address, false).await
+    }
+
+    async fn inspect(&self, address: &str) -> Result<Observation, ServerError> {
+        self.look_at(address, true).await
     }
 
     async fn raise(&self, address: &str, marks: Marks) -> Result<Marks, ServerError> {
         self.call(address, "EVAL", async |mut connection| {
             let marks = [(FENCE_KEY, marks.fence), (ORDER_KEY, marks.order)];
-            let [fence, order] = marks::raise(&mut connection, self.seal(), marks).await?;
+            let mut copies = Copies::read(&mut connection, self.seal()).await?;
+            let raised = marks::raise(&mut connection, &mut copies, marks, Sequel::default());
+            let ([fence, order], _) = raised.await?;
             Ok(Marks { fence, order })
         })
         .await
@@ -159,7 +177,7 @@ impl Servers for RedisServers {
         server: ProcessAt<'_>,
         master: Option<ProcessAt<'_>>,
         guard: Guard,
-    ) -> Result<(), ServerError> {
+    ) -> Result<bool, ServerError> {
         self.change_master(server, master, guard).await
     }
 
@@ -170,6 +188,16 @@ impl Servers for RedisServers {
             write_marks(&mut connection, &script).await.map(drop)
         })
         .await
+    }
+
+    async fn fence(
+        &self,
+        address: &str,
+        processes: &Processes,
+        epoch: u64,
+    ) -> Result<usize, ServerError> {
+        let older = |line: &str| processes.older_connection(line, epoch).map(str::to_owned);
+        Ok(self.raise_and_kill(address, (FENCE_KEY, epoch), older).await?.1)
     }
 
     async fn kill_older(
@@ -187,15 +215,9 @@ impl Servers for RedisServers {
     }
 
     async fn keep_movers_off(&self, address: &str, term: u64) -> Result<(), ServerError> {
-        let what = "EVAL";
-        let held = self.call(address, what, async |mut connection| {
-            let [held] = marks::raise(&mut connection, self.seal(), [(MOVER_KEY, term)]).await?;
-            let list = connection.call(&["CLIENT", "LIST"]).await?.into_text();
-            let older = list.lines().filter_map(|line| older_mover(line, term));
-            kill(&mut connection, older).await?;
-            Ok(held)
-        });
-        let held = held.await?;
+        let older = |line: &str| older_mover(line, term).map(|id| id.to_string());
+        let (what, (held, _)) =
+            ("EVAL", self.raise_and_kill(address, (MOVER_KEY, term), older).await?);
         if held > term {
             let why = format!("{MOVER_KEY} is {held}, the leader of term {term} has a newer one");
             return Err(ServerError::Refused { address: address.to_owned(), what, why });
@@ -225,7 +247,7 @@ pub(crate) fn host_and_port(address: &str) -> Option<(&str, u16)> {
 
 /// Watches the order on a server, and then reads its marks.
 async fn watch(connection: &mut Client, servers: &RedisServers) -> CallResult<StoredMarks> {
-    connection.call(&["WATCH", ORDER_KEY]).await?;
+    connection.calls(&watch_order()).await?;
     StoredMarks::read(connection, servers).await
 }
 

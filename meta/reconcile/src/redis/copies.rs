@@ -17,7 +17,8 @@ pub(crate) struct Copies {
     pub(crate) has_file: bool,
     /// How long it has been running.
     pub(crate) uptime_s: u64,
-    secret: String,
+    /// `None` if marks have no seal.
+    secret: Option<String>,
     /// The users with the reserved prefix. `None` if the server keeps no copies: it has no ACL, or
     /// the cluster version is 1.
     users: Option<Vec<String>>,
@@ -49,7 +50,7 @@ impl Copies {
             is_master: true,
             has_file: false,
             uptime_s: 0,
-            secret: secret.unwrap_or_default().to_owned(),
+            secret: secret.map(str::to_owned),
             users: own_users(users).filter(|_| secret.is_some() && !run.is_empty()),
         }
     }
@@ -73,6 +74,11 @@ impl Copies {
         let [users, process, replication]: [Value; 3] = own.map_err(|_| CallError::odd())?;
         let info = [good(process)?.into_text(), good(replication)?.into_text()].join("\n");
         Ok((Self::of(users, &Info::parse(&info), secret), replies))
+    }
+
+    /// The secret with which they were read.
+    pub(crate) fn seal(&self) -> Option<&str> {
+        self.secret.as_deref()
     }
 
     /// Whether the server can keep copies.
@@ -140,7 +146,7 @@ impl Copies {
     }
 
     fn user(&self, name: &str, number: u64) -> String {
-        MarkCopy { name, number, run: &self.run }.user(&self.secret)
+        MarkCopy { name, number, run: &self.run }.user(self.seal().unwrap_or_default())
     }
 
     /// Sends requests of this type, and reads the copies again. A server that refuses them counts

@@ -1,6 +1,7 @@
 //! Changes which master a server follows, in a transaction that a newer order aborts.
 
 use codis_conventions::copies::ADMITTED;
+use codis_conventions::info::Replication;
 use codis_conventions::server_errors::Condition;
 use codis_problems::reason;
 use codis_state::version::V5;
@@ -9,11 +10,11 @@ use super::admission::Access;
 use super::commands::host_and_port;
 use super::config_file;
 use super::marks::StoredMarks;
-use super::proven::carrying;
+use super::proven::{Proven, carrying};
 use super::servers::{Kept, RedisServers};
 use super::settings::{LOGIN_USER, set, transact};
 use super::setup::Setup;
-use super::{CallError, CallResult, Client, Request, request, stream};
+use super::{CallError, CallResult, Request, request, stream};
 use crate::server::{Guard, ProcessAt, ServerError};
 
 /// The master that a server is to follow.
@@ -39,7 +40,7 @@ impl RedisServers {
         server: ProcessAt<'_>,
         master: Option<ProcessAt<'_>>,
         guard: Guard,
-    ) -> Result<(), ServerError> {
+    ) -> Result<bool, ServerError> {
         let master = match master {
             Some(master) => Some(self.upstream(master).await?),
             None => None,
@@ -71,7 +72,12 @@ impl RedisServers {
         Ok(Upstream { address, link, access })
     }
 
-    async fn attempt(&self, to: &mut Client, change: &Change<'_>, is_full: bool) -> CallResult<()> {
+    async fn attempt(
+        &self,
+        to: &mut Proven,
+        change: &Change<'_>,
+        is_full: bool,
+    ) -> CallResult<bool> {
         let Change { address, master, guard } = change;
         let mut setup = Setup::read(to, self, true).await?;
         refuse_outranked(address, &setup.held, *guard).map_err(carrying)?;
@@ -85,8 +91,7 @@ impl RedisServers {
             return Err(carrying(outranked(address, &held, *guard)));
         }
         // The change itself has succeeded, and later checks of the server finish what fails here.
-        let _ = self.tidy(to, change, &setup, rewrites).await;
-        Ok(())
+        Ok(self.tidy(to, change, setup, rewrites).await.unwrap_or(false))
     }
 
     /// The transaction that makes a server follow.
@@ -118,26 +123,32 @@ impl RedisServers {
     }
 
     /// Removes what a server has from its former role. A new master's file is rewritten when it is
-    /// admitted.
+    /// admitted. Returns whether it has a link to its master by then.
     async fn tidy(
         &self,
-        to: &mut Client,
+        to: &mut Proven,
         Change { address, master, .. }: &Change<'_>,
-        setup: &Setup,
+        mut setup: Setup,
         rewrites: bool,
-    ) -> CallResult<()> {
+    ) -> CallResult<bool> {
         let mut requests = setup.held.copies.set(ADMITTED, None);
         // A replica that is paused would not run the writes of its master.
         requests.extend(stream::resume_requests(&setup.held.copies));
-        if master.is_some() || setup.has_login_user == Some(true) {
+        if master.is_some() || setup.has_login_user() == Some(true) {
             requests.push(request(&["ACL", "DELUSER", LOGIN_USER]));
         }
-        to.ask(&requests).await?;
+        if requests.is_empty() {
+            setup.held.copies.is_master = true;
+            to.keep(setup);
+            return Ok(false);
+        }
+        requests.push(request(&["INFO", "replication"]));
+        let info = to.ask(&requests).await?.pop().ok_or_else(CallError::odd)?.into_text();
         if rewrites && master.is_some() {
             let about = (*address, "because it named another master or login");
             config_file::rewrite(to, self.seal(), about).await?;
         }
-        Ok(())
+        Ok(master.is_some() && Replication::parse(&info).is_linked())
     }
 }
 

@@ -14,6 +14,7 @@ use crate::redis::copies::Copies;
 use crate::redis::servers::RedisServers;
 use crate::redis::settings::transact_even_if_full;
 use crate::redis::{CallError, CallResult, Client, Request, Value, request};
+use crate::server::Marks;
 
 /// Raises each key to at least its argument, and returns the resulting numbers. All have the
 /// format of the fence, see [`codis_conventions::fence`]. A value without a valid seal counts as 0,
@@ -60,7 +61,8 @@ for i, key in ipairs(KEYS) do
 end
 return held";
 
-/// Writes a run id and a group beside the fence, and raises the fence to at least the argument.
+/// Writes the last argument, a run id and a group, beside the fence, and raises the fence. It runs
+/// before [`RAISE_SEALED`], with the same arguments.
 const LET_IN: &str = "\
 local value = redis.pcall('GET', KEYS[1])
 if type(value) ~= 'string' then value = '' end
@@ -68,8 +70,9 @@ local now, seal, rest = string.match(value, '^(%d+):(%x+)(.*)$')
 if not now or seal ~= redis.sha1hex(KEYS[1] .. now .. rest .. ARGV[1]) then now = '0' end
 if tonumber(now) < tonumber(ARGV[2]) then now = ARGV[2] end
 redis.call('DEL', KEYS[1])
-seal = redis.sha1hex(KEYS[1] .. now .. ARGV[3] .. ARGV[1])
-redis.call('SET', KEYS[1], now .. ':' .. seal .. ARGV[3])";
+seal = redis.sha1hex(KEYS[1] .. now .. ARGV[#ARGV] .. ARGV[1])
+redis.call('SET', KEYS[1], now .. ':' .. seal .. ARGV[#ARGV])
+";
 
 /// The marks that have copies.
 pub(crate) const COPIED: [&str; 3] = [FENCE_KEY, ORDER_KEY, MOVER_KEY];
@@ -162,7 +165,8 @@ impl StoredMarks {
         let Some(group) = self.admitted().filter(|_| self.copies.is_master) else { return Ok(()) };
         let numbers = self.numbers();
         if self.beside.0.is_empty() {
-            write_marks(connection, &self.admission(group, numbers[0], secret)).await?;
+            let marks = Marks { fence: numbers[0], order: 0 };
+            write_marks(connection, &self.admission(group, marks, secret)).await?;
         }
         if numbers != self.keys {
             let marks: Vec<_> = COPIED.into_iter().zip(numbers).collect();
@@ -171,30 +175,36 @@ impl StoredMarks {
         Ok(())
     }
 
-    /// Admits the present run for `group`, and raises the fence to at least `fence`. The requests
-    /// `before` go in the same pipeline, and may fail.
+    /// Admits the present run for `group`, and raises the marks. Returns the resulting order. The
+    /// requests `before` go in the same pipeline, and may fail.
     pub(crate) async fn admit(
         &mut self,
         connection: &mut Client,
         mut before: Vec<Request>,
-        (group, fence): (u32, u64),
+        (group, least): (u32, Marks),
         secret: &str,
-    ) -> CallResult<()> {
-        let fence = self.numbers()[0].max(fence);
+    ) -> CallResult<u64> {
+        let [fence, order, _] = self.numbers();
+        let mut marks = Marks { fence: fence.max(least.fence), order: 0 };
         if self.copies.is_master {
-            before.extend(self.copies.raise(FENCE_KEY, fence));
+            marks.order = order.max(least.order);
+            before.extend(self.copies.raise(FENCE_KEY, marks.fence));
+            before.extend(self.copies.raise(ORDER_KEY, marks.order));
             before.extend(self.copies.set(ADMITTED, Some(group.into())));
         }
-        let script = self.admission(group, fence, secret);
+        let script = self.admission(group, marks, secret);
         // If the server refuses, the keys of version 1 only take up space.
         let scripts = vec![request(&["EVAL", FORGET_V1, "0"]), script.clone()];
         let reply = self.copies.write_before(connection, before, scripts).await?.pop();
-        insist(connection, &script, reply).await.map(drop)
+        let held = numbers(insist(connection, &script, reply).await?);
+        held.map(|[_, order]| order).ok_or_else(CallError::odd)
     }
 
-    fn admission(&self, group: u32, fence: u64, secret: &str) -> Request {
-        let (least, rest) = (fence.max(1).to_string(), fence::rest(&self.copies.run, group));
-        request(&["EVAL", LET_IN, "1", FENCE_KEY, secret, &least, &rest])
+    fn admission(&self, group: u32, marks: Marks, secret: &str) -> Request {
+        let marks = [(FENCE_KEY, marks.fence.max(1)), (ORDER_KEY, marks.order)];
+        let mut script = raise_marks(LET_IN, Some(secret), &marks);
+        script.extend(request(&[fence::rest(&self.copies.run, group)]));
+        script
     }
 }
 
@@ -216,24 +226,32 @@ pub(crate) fn number_in(key: &str, reply: &Value, secret: Option<&str>) -> Optio
     why_hidden(reply).is_none().then(|| number.unwrap_or(0))
 }
 
+/// Requests that must run after marks are raised.
+#[derive(Debug, Default)]
+pub(crate) struct Sequel {
+    pub(crate) requests: Vec<Request>,
+    /// What undoes them if they have run too early, because the server has refused the marks.
+    pub(crate) undo: Vec<Request>,
+}
+
 /// Raises marks of a master, and their copies, to at least these numbers. Returns the resulting
-/// numbers.
+/// numbers, and the replies to the sequel. Usually all of that is one pipeline.
 pub(crate) async fn raise<const N: usize>(
     connection: &mut Client,
-    secret: Option<&str>,
+    copies: &mut Copies,
     mut marks: [(&str, u64); N],
-) -> CallResult<[u64; N]> {
-    let mut copies = Copies::read(connection, secret).await?;
+    sequel: Sequel,
+) -> CallResult<([u64; N], Vec<Value>)> {
     // A replica must have only the marks of its master, even if it is writable.
     if !copies.is_master {
         let replies = connection.ask(&marks.map(|(key, _)| request(&["GET", key]))).await?;
         if let Some(why) = replies.iter().find_map(why_hidden) {
             return Err(CallError::Refused(why.to_owned()));
         }
-        let held: [u64; N] =
-            std::array::from_fn(|at| number_in(marks[at].0, &replies[at], secret).unwrap_or(0));
+        let number = |at: usize| number_in(marks[at].0, &replies[at], copies.seal()).unwrap_or(0);
+        let held: [u64; N] = std::array::from_fn(number);
         return match held.iter().zip(marks).all(|(held, (_, least))| *held >= least) {
-            true => Ok(held),
+            true => Ok((held, connection.ask(&sequel.requests).await?)),
             false => Err(CallError::Refused("READONLY it is a replica".to_owned())),
         };
     }
@@ -241,17 +259,24 @@ pub(crate) async fn raise<const N: usize>(
     for (name, least) in &mut marks {
         *least = copies.get(name).unwrap_or(0).max(*least);
     }
-    let script = raise_marks("", secret, &marks);
-    let reply = copies.write_before(connection, requests, vec![script.clone()]).await?.pop();
-    match insist(connection, &script, reply).await {
+    let script = raise_marks("", copies.seal(), &marks);
+    let after = [std::slice::from_ref(&script), &sequel.requests].concat();
+    let mut replies = copies.write_before(connection, requests, after).await?;
+    let reply = replies.remove(0);
+    if let Some(held) = numbers(reply.clone()) {
+        return Ok((held, replies));
+    }
+    connection.ask(&sequel.undo).await?;
+    let held = match insist(connection, &script, Some(reply)).await {
         // Its disk is full. The keys follow when it can write again.
         Err(CallError::Refused(why))
             if Condition::CannotPersist.is_in(&why) && copies.are_kept() =>
         {
-            Ok(marks.map(|(_, least)| least))
+            marks.map(|(_, least)| least)
         }
-        held => numbers(held?).ok_or_else(CallError::odd),
-    }
+        held => numbers(held?).ok_or_else(CallError::odd)?,
+    };
+    Ok((held, connection.ask(&sequel.requests).await?))
 }
 
 /// The keys in which the moves of cluster version 1 keep their state. Old snapshots have them.

@@ -5,6 +5,7 @@ use codis_conventions::server_errors::Condition;
 use codis_problems::reason;
 use codis_replication::payload;
 use codis_service::address::host_port;
+use tokio::time::Instant;
 
 use super::commands::knows_all;
 use super::config_file::{self, DUE, REWRITTEN, STARTED_AS_REPLICA};
@@ -14,22 +15,50 @@ use super::password::Logins;
 use super::saved_user::{NOT_UNDONE, Saves};
 use super::servers::RedisServers;
 use super::settings::SYNC_FILES;
+use super::setup::Setup;
 use super::stream::STOPPED;
-use super::{CallError, CallResult, Client, Value, request};
+use super::{CallError, CallResult, Client, Request, Value, request};
 use crate::server::findings::Finding;
 use crate::server::settings::Settings;
 use crate::server::{Marks, Observation, ServerError};
+use crate::timeouts::Wait;
 
 /// How long the status mentions that a configuration file was rewritten, in seconds.
 const REWRITE_SHOWN_S: u64 = 3600;
 
 impl RedisServers {
-    pub(super) async fn observe_once(&self, address: &str) -> Result<Observation, ServerError> {
+    /// With `inspects`, the connection then keeps the server's [`Setup`].
+    pub(super) async fn look_at(
+        &self,
+        address: &str,
+        inspects: bool,
+    ) -> Result<Observation, ServerError> {
+        let (is_kept, began) = (self.has_kept(address), Instant::now());
+        match self.look_once(address, inspects).await {
+            // A restart breaks the kept connection. That says nothing about the server as it is
+            // now.
+            Err(ServerError::Silent { .. })
+                if is_kept && began.elapsed() < Wait::Urgent.length() =>
+            {
+                self.look_once(address, inspects).await
+            }
+            seen => seen,
+        }
+    }
+
+    async fn look_once(&self, address: &str, inspects: bool) -> Result<Observation, ServerError> {
         self.call(address, "INFO", async |mut connection| {
-            let mut seen = self.read(&mut connection).await?;
+            let before = if inspects { Setup::questions(true) } else { Vec::new() };
+            let (mut seen, held, replies) = self.read(&mut connection, before).await?;
             self.name_its_master(&mut seen);
             // It may just have loaded its data.
-            self.prove(address, &mut connection).await.map(|()| seen)
+            self.prove(address, &mut connection).await?;
+            if inspects && seen.marks.is_some() {
+                let lasts = self.timeouts.contact(address).timeout(Wait::Usual.length());
+                let setup = Setup::of(replies, held, &connection)?;
+                connection.keep(Setup { kept_until: Some(Instant::now() + lasts), ..setup });
+            }
+            Ok(seen)
         })
         .await
     }
@@ -47,7 +76,12 @@ impl RedisServers {
     }
 
     /// Usually one round trip. It runs no script, which would hang while the server pauses writes.
-    async fn read(&self, connection: &mut Client) -> CallResult<Observation> {
+    /// Also returns the marks, and the replies to the requests `before` its own.
+    async fn read(
+        &self,
+        connection: &mut Client,
+        before: Vec<Request>,
+    ) -> CallResult<(Observation, StoredMarks, Vec<Value>)> {
         let [fence, order, mover] = StoredMarks::questions();
         // A server that wants a password answers more than ten arguments with a protocol error,
         // which would hide the reason. So some questions are two requests.
@@ -68,7 +102,8 @@ impl RedisServers {
         let count = questions.len();
         questions.extend(Settings::names().map(|name| request(&["CONFIG", "GET", name])));
         questions.extend(Logins::questions().into_iter().chain([Saves::question()]));
-        let mut replies = connection.ask(&questions).await?;
+        let mut of_before = connection.ask(&[&before[..], &questions].concat()).await?;
+        let mut replies = of_before.split_off(before.len());
         let of_settings = replies.split_off(count);
         let replies: [Value; 12] = replies.try_into().map_err(|_| CallError::odd())?;
         let [users, info, fence, order, mover, tick, acks, reserved, of_v1, name, codis, dump] =
@@ -101,7 +136,7 @@ impl RedisServers {
         note_refused_writes(connection, &mut seen).await?;
         seen.findings.extend(self.findings(&held, &logins, has_keys));
         let count = |reply: Value| reply.integer().and_then(|count| u64::try_from(count).ok());
-        Ok(Observation {
+        let seen = Observation {
             peer: connection.peer(),
             dump_format: dump.and_then(Value::into_bytes).as_deref().and_then(payload::version),
             marks: has_keys.then_some(Marks { fence, order }),
@@ -114,7 +149,8 @@ impl RedisServers {
             codis: knows_all(&codis),
             no_client: if let Value::Error(text) = name { Some(text) } else { None },
             ..seen
-        })
+        };
+        Ok((seen, held, of_before))
     }
 
     /// `has_keys` says whether the server has shown the keys of its marks.

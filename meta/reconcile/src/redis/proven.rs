@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::copies::Copies;
 use super::servers::{Expected, RedisServers};
+use super::setup::Setup;
 use super::{CallError, CallResult, Client, Request, Value, request};
 use crate::leader::member::Member;
 use crate::server::proof::{self, Credentials};
@@ -31,6 +32,8 @@ pub(crate) struct Proven {
     /// The state does not know the process yet. It may still load another group's data, or become
     /// known under another name.
     is_provisional: bool,
+    /// Any use of the connection discards it, because that may change the server.
+    setup: Option<Box<Setup>>,
 }
 
 impl Deref for Proven {
@@ -43,6 +46,7 @@ impl Deref for Proven {
 
 impl DerefMut for Proven {
     fn deref_mut(&mut self) -> &mut Client {
+        self.setup = None;
         &mut self.client
     }
 }
@@ -51,6 +55,16 @@ impl Proven {
     /// Fails unless it has reached this process.
     pub(super) fn ensure(&self, process: ProcessAt<'_>) -> CallResult<()> {
         process.ensure(&self.run_id).map_err(carrying)
+    }
+
+    /// Keeps a setup for the next step, if an inspection has read it.
+    pub(super) fn keep(&mut self, setup: Setup) {
+        self.setup = setup.kept_until.map(|_| Box::new(setup));
+    }
+
+    /// The setup that it has kept, unless that is outdated.
+    pub(super) fn take_setup(&mut self) -> Option<Setup> {
+        self.setup.take().map(|setup| *setup).filter(|it| Some(Instant::now()) < it.kept_until)
     }
 }
 
@@ -66,7 +80,7 @@ impl RedisServers {
             self.log_in(address, vec![request(&["INFO", "server"])]).await?;
         let info = good(replies.pop().ok_or_else(CallError::odd)?)?.into_text();
         let run_id = Info::parse(&info).process.run_id.unwrap_or_default();
-        let mut connection = Proven { client, run_id, is_provisional: true };
+        let mut connection = Proven { client, run_id, is_provisional: true, setup: None };
         self.prove(address, &mut connection).await.map(|()| connection)
     }
 

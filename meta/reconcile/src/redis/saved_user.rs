@@ -71,9 +71,9 @@ impl Saves {
 }
 
 /// The requests to send before a master gets the user. The saves until then have not included it.
-pub(super) fn note_harmless(Setup { held, saves, has_login_user, .. }: &Setup) -> Vec<Request> {
-    match saves.count > 0 && *has_login_user == Some(false) {
-        true => held.copies.set(HARMLESS, Some(saves.count)),
+pub(super) fn note_harmless(setup: &Setup) -> Vec<Request> {
+    match setup.saves.count > 0 && setup.has_login_user() == Some(false) {
+        true => setup.held.copies.set(HARMLESS, Some(setup.saves.count)),
         false => Vec::new(),
     }
 }

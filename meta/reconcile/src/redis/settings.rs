@@ -150,13 +150,14 @@ pub(crate) async fn transact(
     connection.transact_between(set("0"), requests, set(&limit.ok_or_else(CallError::odd)?)).await
 }
 
-/// Runs a transaction, also if the server is out of memory. It must watch no key, because a refused
-/// attempt ends the watch.
+/// Runs a transaction that watches no key, also if the server is out of memory.
 pub(crate) async fn transact_even_if_full(
     connection: &mut Client,
     requests: Vec<Request>,
 ) -> CallResult<Option<Vec<Value>>> {
-    match connection.transact(requests.clone()).await {
+    // An inspection may have left a watch.
+    let before = vec![request(&["UNWATCH"])];
+    match connection.transact_between(before, requests.clone(), Vec::new()).await {
         Err(CallError::Refused(why)) if Condition::OutOfMemory.is_in(&why) => {
             transact(connection, requests, true).await
         }

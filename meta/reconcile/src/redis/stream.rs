@@ -7,41 +7,53 @@
 
 use std::time::Duration;
 
+use codis_conventions::reserved::ORDER_KEY;
+
 use super::copies::Copies;
+use super::marks::{self, Sequel};
 use super::settings::set;
+use super::setup::Setup;
 use super::{CallResult, Client, Request, Value, request};
 
 /// The stream was stopped. The number is the former period of pings; 0 if that was not changed.
 pub(super) const STOPPED: &str = "__codis_stream_stopped__";
 
 /// The old name of `repl-ping-replica-period`, which all releases know.
-const PING_PERIOD: &str = "repl-ping-slave-period";
+pub(super) const PING_PERIOD: &str = "repl-ping-slave-period";
 const NEVER_S: &str = "1000000000";
 
 /// See [`crate::Masters::stop_stream`].
 pub(super) async fn stop(
     connection: &mut Client,
-    secret: Option<&str>,
+    setup: &mut Setup,
+    order: u64,
     length: Duration,
-) -> CallResult<bool> {
-    let question = vec![request(&["CONFIG", "GET", PING_PERIOD])];
-    let (mut copies, mut replies) =
-        Copies::read_between(connection, secret, question, Vec::new()).await?;
-    if !copies.is_master {
-        return Ok(false);
+) -> CallResult<(u64, bool)> {
+    let copies = &mut setup.held.copies;
+    let period_s = copies.get(STOPPED).or(setup.ping_period_s).filter(|_| copies.are_kept());
+    let period_s = period_s.unwrap_or(0);
+    let mut requests = Vec::new();
+    if copies.is_master {
+        requests.extend(copies.set(STOPPED, Some(period_s)));
+        requests.extend((period_s > 0).then(|| set(PING_PERIOD, NEVER_S)));
+        requests.push(request(&["CLIENT", "PAUSE", &length.as_millis().to_string(), "WRITE"]));
     }
-    let present = replies.pop().and_then(|pair| pair.into_texts().pop()?.parse().ok());
-    let period_s = copies.get(STOPPED).or(present).filter(|_| copies.are_kept()).unwrap_or(0);
-    let pause = request(&["CLIENT", "PAUSE", &length.as_millis().to_string(), "WRITE"]);
-    let stops = (period_s > 0).then(|| set(PING_PERIOD, NEVER_S)).into_iter().chain([pause]);
-    let mark = copies.set(STOPPED, Some(period_s));
-    let paused = copies.write_before(connection, mark, stops.collect()).await?.pop();
+    let sequel = Sequel { requests, undo: vec![unpause()] };
+    let ([held], mut replies) =
+        marks::raise(connection, copies, [(ORDER_KEY, order)], sequel).await?;
+    if held > order {
+        // This is a former leader, and the master may serve clients.
+        let copies = Copies::read(connection, copies.seal()).await?;
+        connection.ask(&resume_requests(&copies)).await?;
+        return Ok((held, false));
+    }
+    let is_paused = matches!(replies.pop(), Some(Value::Bytes(_)));
     // It has refused the copy, so nobody would restore the period.
-    if period_s > 0 && !copies.are_kept() {
+    if period_s > 0 && replies.iter().any(|reply| matches!(reply, Value::Error(_))) {
         connection.ask(&[set(PING_PERIOD, &period_s.to_string()), unpause()]).await?;
-        return Ok(false);
+        return Ok((held, false));
     }
-    Ok(matches!(paused, Some(Value::Bytes(_))))
+    Ok((held, is_paused))
 }
 
 fn unpause() -> Request {

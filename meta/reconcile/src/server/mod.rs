@@ -211,6 +211,14 @@ pub enum ServerError {
     },
 }
 
+impl ServerError {
+    /// Fails unless the order that a server holds is the one that it was to get.
+    pub(crate) fn unless_order(address: &str, held: u64, order: u64) -> Result<(), Self> {
+        let outranked = || Self::Outranked { address: address.to_owned(), held, order };
+        (held == order).then_some(()).ok_or_else(outranked)
+    }
+}
+
 impl From<&ServerError> for Reason {
     fn from(error: &ServerError) -> Reason {
         match error {
@@ -244,18 +252,25 @@ pub trait Servers: Send + Sync + 'static {
     /// Reads the state of a server, and changes nothing. One that shuts down counts as silent.
     fn observe(&self, address: &str) -> impl Reply<Observation>;
 
+    /// Observes a server that is about to be changed. The next changes then need one round trip
+    /// each.
+    fn inspect(&self, address: &str) -> impl Reply<Observation> {
+        self.observe(address)
+    }
+
     /// Raises the numbers under a master's reserved keys to at least `marks`. Returns the resulting
     /// numbers.
     fn raise(&self, address: &str, marks: Marks) -> impl Reply<Marks>;
 
     /// Makes a server follow `master`, or no one. The order on the server must satisfy `guard`
-    /// until the change takes effect. Fails if either address has another process.
+    /// until the change takes effect. Fails if either address has another process. Returns whether
+    /// it is known to have its link already.
     fn follow(
         &self,
         server: ProcessAt<'_>,
         master: Option<ProcessAt<'_>>,
         guard: Guard,
-    ) -> impl Reply<()>;
+    ) -> impl Reply<bool>;
 
     /// Removes the tick and the confirmations that a server has from another metadata group. They
     /// would make its data look recent if it is copying its first master's data when that dies.
@@ -264,6 +279,14 @@ pub trait Servers: Send + Sync + 'static {
     /// Kills the proxy connections that were made with a topology older than `epoch`. Returns how
     /// many.
     fn kill_older(&self, address: &str, processes: &Processes, epoch: u64) -> impl Reply<usize>;
+
+    /// Raises the fence of a master to at least `epoch`, and then does the same.
+    fn fence(&self, address: &str, processes: &Processes, epoch: u64) -> impl Reply<usize> {
+        async move {
+            self.raise(address, Marks { fence: epoch, order: 0 }).await?;
+            self.kill_older(address, processes, epoch).await
+        }
+    }
 
     /// Stops the moves of leaders before `term` on a master. Their commands have either run, or
     /// never will.
@@ -300,9 +323,10 @@ pub trait Masters: Servers {
     /// Raises the copy of a master's fence, but not its key. This also works while it shuts down.
     fn raise_fence_copy(&self, address: &str, fence: u64) -> impl Reply<()>;
 
-    /// Keeps a master from adding to its replication stream, until it is resumed or made to follow.
-    /// It runs no write and no script meanwhile, for at most `length`. Returns whether it could.
-    fn stop_stream(&self, address: &str, length: Duration) -> impl Reply<bool>;
+    /// Writes `order` on a master, and then keeps it from adding to its replication stream until it
+    /// is resumed or made to follow. It runs no write and no script meanwhile, for at most `length`.
+    /// Returns whether it could be stopped. Fails if it has a newer order.
+    fn stop_stream(&self, address: &str, order: u64, length: Duration) -> impl Reply<bool>;
 
     /// Undoes [`Masters::stop_stream`].
     fn resume_stream(&self, address: &str) -> impl Reply<()>;
@@ -318,9 +342,9 @@ pub trait Masters: Servers {
     fn end_script(&self, address: &str) -> impl Reply<()>;
 
     /// Lets replicas and proxies use a group's master in this run. It creates the user that
-    /// replicas follow as. It also writes the run id and the group beside the fence, which is
-    /// raised to at least `fence`. Fails if the server has been restarted since.
-    fn admit(&self, address: &str, run: (&str, u32), fence: u64) -> impl Reply<()>;
+    /// replicas follow as. It also writes the run id and the group beside the fence, and raises the
+    /// marks. Fails if the server has been restarted since, or is to get an order and has a newer one.
+    fn admit(&self, address: &str, run: (&str, u32), marks: Marks) -> impl Reply<()>;
 
     /// Ends a replica's link to its master, and prevents it from reconnecting until it is made to
     /// follow again. The replica keeps its data.

@@ -219,7 +219,10 @@ async fn a_new_master_loses_replicaof_even_if_the_leader_changes_in_between() {
     first.follow(ProcessAt::any(&address), None, crate::Guard::AtMost(1)).await.expect("it may");
     let second = RedisServers::new(String::new());
     let seen = second.poll(&address).await.expect("it answers");
-    second.admit(&address, (seen.stored_run_id(), 1), 1).await.expect("it is in that run");
+    second
+        .admit(&address, (seen.stored_run_id(), 1), crate::Marks { fence: 1, order: 0 })
+        .await
+        .expect("it is in that run");
     assert!(!replica.config().contains("replicaof"));
     assert_eq!(replica.client().run("SET a b"), Value::ok());
 }

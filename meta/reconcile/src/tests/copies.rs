@@ -21,7 +21,10 @@ async fn look(server: &Redis) -> Observation {
 /// Admits a server for group 3, with [`MARKS`] and the mark of moves 5. Returns its run id.
 async fn admit(servers: &RedisServers, server: &Redis) -> String {
     let (address, run) = (server.address(), look(server).await.stored_run_id().to_owned());
-    servers.admit(&address, (&run, 3), 1).await.expect("it is in that run");
+    servers
+        .admit(&address, (&run, 3), Marks { fence: 1, order: 0 })
+        .await
+        .expect("it is in that run");
     assert_eq!(servers.raise(&address, MARKS).await, Ok(MARKS));
     servers.keep_movers_off(&address, 5).await.expect("it answers");
     run
@@ -131,7 +134,10 @@ async fn a_takeover_lowers_the_copies_on_a_master_and_on_its_replica() {
 async fn a_server_that_moves_to_another_group_forgets_the_first() {
     let (server, servers) = (redis(), RedisServers::new(String::new()));
     let run = admit(&servers, &server).await;
-    servers.admit(&server.address(), (&run, 2), 1).await.expect("it is in that run");
+    servers
+        .admit(&server.address(), (&run, 2), Marks { fence: 1, order: 0 })
+        .await
+        .expect("it is in that run");
     flush(&server);
     assert_eq!(look(&server).await.group, 2);
 }
@@ -160,7 +166,7 @@ async fn a_leader_with_another_password_keeps_the_marks_and_shuts_the_former_one
     let [old, new] = ["old", "new"].map(|password| RedisServers::new(password.to_owned()));
     let address = server.address();
     let run = old.poll(&address).await.expect("it answers").stored_run_id().to_owned();
-    old.admit(&address, (&run, 3), 1).await.expect("it is in that run");
+    old.admit(&address, (&run, 3), Marks { fence: 1, order: 0 }).await.expect("it is in that run");
     assert_eq!(old.raise(&address, MARKS).await, Ok(MARKS));
     old.check_health(&address, Some((&run, 9))).await;
     let mut client = server.client();

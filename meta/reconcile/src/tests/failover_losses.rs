@@ -3,7 +3,7 @@
 use codis_conventions::reserved::TICK_KEY;
 use codis_problems::Code;
 use codis_proto::meta::v1 as pb;
-use codis_testbed::{Redis, RedisOptions, Value, split_words};
+use codis_testbed::{Client, Redis, RedisOptions, Value, split_words};
 
 use super::failover_servers::{group, is_replaced, whole, write};
 use super::fixture::{
@@ -51,6 +51,24 @@ async fn a_lagging_replica_waits_for_a_master_that_persists_whose_data_is_then_k
     assert_eq!(missing(&master, &keys), Vec::<String>::new());
     sync(&meta, &master.address()).await;
     is_replaced(&meta, (&master, &replica), &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_that_stops_cleanly_and_has_all_its_data_is_no_loss() {
+    let mut master = redis_with("--save 3600 1");
+    let meta = Meta::with_group(&[&master.address()]).await;
+    let drive = meta.drive("");
+    until("its data is dated", async || number_at(&master, TICK_KEY) > 1).await;
+    drive.ask_all().await.expect("it leads");
+    run_all(&master, &["SET key value"]);
+    let folder = master.client().run("CONFIG GET dir").items()[1].text();
+    master.client().send("SHUTDOWN\r\n");
+    until("it has ended", async || Client::try_connect(master.address()).is_err()).await;
+    let snapshot = std::fs::read(format!("{folder}/dump.rdb")).expect("it has saved");
+    master.restart_with(Some(&snapshot));
+    until("its run is recorded", async || !meta.group_1().await.restarted_run_id.is_empty()).await;
+    assert_eq!(meta.state().await.losses, []);
+    assert_eq!(missing(&master, &["key".to_owned()]), Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,7 +146,10 @@ async fn a_demoted_master_takes_no_writes_even_if_replicas_are_writable() {
         (redis_with("--replica-read-only no"), RedisServers::new(String::new()));
     let address = server.address();
     let seen = servers.poll(&address).await.expect("it answers");
-    servers.admit(&address, (seen.stored_run_id(), 1), 1).await.expect("it is in that run");
+    servers
+        .admit(&address, (seen.stored_run_id(), 1), Marks { fence: 1, order: 0 })
+        .await
+        .expect("it is in that run");
     servers.poll(&address).await.expect("it answers");
     run_all(&server, &["REPLICAOF 127.0.0.1 0"]);
     assert!(server.client().run("SET a b").error().is_some_and(|why| why.starts_with("READONLY")));

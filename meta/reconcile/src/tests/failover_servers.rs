@@ -529,7 +529,10 @@ async fn a_master_that_is_out_of_memory_becomes_a_replica_and_keeps_its_limit() 
     assert!(full.client().run("SET a b").error().is_some_and(|why| why.starts_with("OOM")));
     let (servers, master) = (RedisServers::new(String::new()), other.address());
     let run_id = servers.observe(&master).await.expect("it answers").stored_run_id().to_owned();
-    servers.admit(&master, (&run_id, 1), 1).await.expect("it is let in");
+    servers
+        .admit(&master, (&run_id, 1), crate::Marks { fence: 1, order: 0 })
+        .await
+        .expect("it is let in");
     let guard = crate::Guard::AtMost(1);
     servers
         .follow(ProcessAt::any(&full.address()), Some(ProcessAt::any(&master)), guard)

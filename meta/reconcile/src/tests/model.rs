@@ -451,7 +451,7 @@ impl Servers for ModelServers {
         server: ProcessAt<'_>,
         master: Option<ProcessAt<'_>>,
         guard: Guard,
-    ) -> Result<(), ServerError> {
+    ) -> Result<bool, ServerError> {
         let address = server.address;
         let (to, master) = (address.to_owned(), master.map(|it| it.address.to_owned()));
         let obeys = self.world.lock().broken == Broken::Orders;
@@ -492,7 +492,7 @@ impl Servers for ModelServers {
                 why: Reason::quote("it is late"),
             });
         }
-        self.send_to_run(address, process, run).await
+        self.send_to_run(address, process, run).await.map(|()| false)
     }
 
     async fn forget_ticks(&self, address: &str) -> Result<(), ServerError> {
@@ -591,12 +591,18 @@ impl Masters for ModelServers {
     }
 
     /// Clients are left to the fence, which must be enough.
-    async fn stop_stream(&self, address: &str, length: Duration) -> Result<bool, ServerError> {
-        self.send(address, move |server, _| {
+    async fn stop_stream(
+        &self,
+        address: &str,
+        order: u64,
+        length: Duration,
+    ) -> Result<bool, ServerError> {
+        let held = self.raise(address, Marks { fence: 0, order }).await?.order;
+        let stop = self.send(address, move |server, _| {
             server.paused_until = Some(Instant::now() + length);
-            Ok(true)
-        })
-        .await
+            Ok(())
+        });
+        stop.await.and(ServerError::unless_order(address, held, order)).map(|()| true)
     }
 
     async fn resume_stream(&self, address: &str) -> Result<(), ServerError> {
@@ -625,7 +631,7 @@ impl Masters for ModelServers {
         &self,
         address: &str,
         (run_id, _): (&str, u32),
-        _: u64,
+        marks: Marks,
     ) -> Result<(), ServerError> {
         let (error, run_id) = (read_only(address), run_id.to_owned());
         say(|| format!("let in {address} {run_id}"));
@@ -637,7 +643,13 @@ impl Masters for ModelServers {
             server.history.push(Write::Run(server.run));
             Ok(())
         })
-        .await
+        .await?;
+        match marks.order {
+            0 => Ok(()),
+            order => {
+                ServerError::unless_order(address, self.raise(address, marks).await?.order, order)
+            }
+        }
     }
 
     async fn cut_off(&self, replica: &str) -> Result<(), ServerError> {

@@ -349,6 +349,7 @@ async fn simulate(seed: u64, plan: Plan) -> End {
         let mut world = world.lock();
         world.waits_for_replica = true;
         world.broken = broken;
+        world.distance = Duration::from_millis([0, 0, 15, 100][(seed / 7) as usize % 4]);
         world.servers.values_mut().for_each(|server| server.evicts = plan.evicts);
         world.pace = PACE;
         if plan.storm < STORM {

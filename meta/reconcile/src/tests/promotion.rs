@@ -124,7 +124,7 @@ async fn a_stream_that_a_former_leader_has_stopped_is_resumed() {
     let master = redis();
     let servers = RedisServers::new(String::new());
     let stopped =
-        servers.stop_stream(&master.address(), std::time::Duration::from_secs(3600)).await;
+        servers.stop_stream(&master.address(), 1, std::time::Duration::from_secs(3600)).await;
     assert_eq!(stopped, Ok(true));
     assert_ne!(ping_period(&master), "10");
     let meta = Meta::with_group(&[&master.address()]).await;
@@ -138,7 +138,10 @@ async fn a_paused_master_passes_its_health_check() {
     let (master, servers) = (redis(), RedisServers::new(String::new()));
     let address = master.address();
     let seen = servers.observe(&address).await.expect("it answers");
-    servers.stop_stream(&address, std::time::Duration::from_secs(3600)).await.expect("it answers");
+    servers
+        .stop_stream(&address, 1, std::time::Duration::from_secs(3600))
+        .await
+        .expect("it answers");
     let check = servers.check_health(&address, Some((seen.stored_run_id(), 1))).await;
     assert!(matches!(check, crate::HealthCheck::Answers { tick: None, .. }), "{check:?}");
 }
@@ -148,9 +151,12 @@ async fn a_former_master_is_resumed_also_if_it_follows_already() {
     let (old, new, servers) = (redis(), redis(), RedisServers::new(String::new()));
     let addresses = [old.address(), new.address()];
     let seen = servers.observe(&addresses[1]).await.expect("it answers");
-    servers.admit(&addresses[1], (seen.stored_run_id(), 1), 1).await.expect("it answers");
+    servers
+        .admit(&addresses[1], (seen.stored_run_id(), 1), Marks { fence: 1, order: 0 })
+        .await
+        .expect("it answers");
     let length = std::time::Duration::from_secs(3600);
-    servers.stop_stream(&addresses[0], length).await.expect("it answers");
+    servers.stop_stream(&addresses[0], 1, length).await.expect("it answers");
     replicate(&old, &new);
     let [server, master] = addresses.each_ref().map(|address| ProcessAt::any(address));
     servers.follow(server, Some(master), Guard::AtMost(1)).await.expect("it may");

@@ -7,7 +7,7 @@ use super::fixture::{is_linked, is_master, number_at, redis, replicate};
 use crate::ProcessAt;
 use crate::redis::marks::V1_KEYS;
 use crate::redis::servers::RedisServers;
-use crate::server::{Guard, HealthCheck, Marks, Masters, ServerError, Servers};
+use crate::server::{Guard, HealthCheck, Marks, Masters, Processes, ServerError, Servers};
 
 #[tokio::test]
 async fn marks_never_decrease() {
@@ -122,7 +122,10 @@ async fn a_server_follows_only_as_its_order_allows() {
     assert!(matches!(early, Err(ServerError::Silent { .. })), "nobody was let in: {early:?}");
     let run_id =
         servers.poll(&master.address()).await.expect("it answers").stored_run_id().to_owned();
-    servers.admit(&master.address(), (&run_id, 1), 1).await.expect("it is in that run");
+    servers
+        .admit(&master.address(), (&run_id, 1), Marks { fence: 1, order: 0 })
+        .await
+        .expect("it is in that run");
     follow().await.expect("it may");
     codis_testbed::eventually("it follows", || is_linked(&server, &master));
     servers
@@ -242,4 +245,70 @@ async fn a_server_that_pauses_writes_can_be_observed() {
     servers.raise(&address, marks).await.expect("it answers");
     assert!(server.client().run("CLIENT PAUSE 600000 WRITE").error().is_none());
     assert_eq!(servers.observe(&address).await.expect("it answers").marks, Some(marks));
+}
+
+/// How often a server has read from its clients during `step`.
+async fn round_trips<T>(server: &Redis, step: impl Future<Output = Result<T, ServerError>>) -> u64 {
+    let mut client = server.client();
+    let mut reads = || {
+        let info = client.run("INFO stats").text();
+        let count = info.lines().find_map(|it| it.strip_prefix("total_reads_processed:"));
+        count.expect("it counts reads").trim().parse::<u64>().expect("a number")
+    };
+    let before = reads();
+    step.await.expect("it succeeds");
+    reads() - before - 1
+}
+
+#[tokio::test]
+async fn each_step_of_a_promotion_is_one_round_trip_after_an_inspection() {
+    let (old, new, servers) = (redis(), redis(), RedisServers::new(String::new()));
+    let (at_old, at_new) = (old.address(), new.address());
+    // It has no link, so that only the leader sends it something.
+    assert!(new.client().run("REPLICAOF 127.0.0.1 1").error().is_none());
+    let (all, length) = (Processes::AllBut([].into()), std::time::Duration::from_secs(60));
+    let mut counts = Vec::new();
+    servers.inspect(&at_old).await.expect("it answers");
+    counts.push(round_trips(&old, servers.keep_movers_off(&at_old, 1)).await);
+    counts.push(round_trips(&old, servers.fence(&at_old, &all, 5)).await);
+    counts.push(round_trips(&old, servers.stop_stream(&at_old, 5, length)).await);
+    let seen = servers.inspect(&at_new).await.expect("it answers");
+    let detached = servers.follow(ProcessAt::of(&at_new, &seen), None, Guard::AtMost(5));
+    counts.push(round_trips(&new, detached).await);
+    let marks = Marks { fence: 5, order: 6 };
+    counts.push(round_trips(&new, servers.admit(&at_new, (seen.stored_run_id(), 1), marks)).await);
+    // A busy machine may let an inspection expire, which costs one read.
+    assert!(counts.iter().all(|it| *it <= 2) && counts.contains(&1), "{counts:?}");
+    let seen = servers.observe(&at_new).await.expect("it answers");
+    assert_eq!((seen.marks, seen.is_admitted), (Some(marks), true));
+}
+
+#[tokio::test]
+async fn an_order_that_arrives_after_an_inspection_still_stops_a_change() {
+    let (server, servers) = (redis(), RedisServers::new(String::new()));
+    let (address, newer) = (server.address(), RedisServers::new(String::new()));
+    servers.inspect(&address).await.expect("it answers");
+    newer.raise(&address, Marks { fence: 0, order: 9 }).await.expect("it answers");
+    let told = servers.follow(ProcessAt::any(&address), None, Guard::AtMost(5)).await;
+    assert!(matches!(told, Err(ServerError::Outranked { held: 9, .. })), "{told:?}");
+}
+
+#[tokio::test]
+async fn a_master_that_lacks_replicas_gets_its_order_before_it_is_paused() {
+    let (server, servers) = (redis(), RedisServers::new(String::new()));
+    let (address, length) = (server.address(), std::time::Duration::from_secs(60));
+    assert!(server.client().run("CONFIG SET min-replicas-to-write 2").error().is_none());
+    servers.inspect(&address).await.expect("it answers");
+    assert_eq!(servers.stop_stream(&address, 5, length).await, Ok(true));
+    assert_eq!(number_at(&server, ORDER_KEY), 5);
+}
+
+#[tokio::test]
+async fn a_former_leader_leaves_no_master_paused() {
+    let (server, servers) = (redis(), RedisServers::new(String::new()));
+    let (address, length) = (server.address(), std::time::Duration::from_secs(3600));
+    servers.raise(&address, Marks { fence: 0, order: 9 }).await.expect("it answers");
+    let stopped = servers.stop_stream(&address, 5, length).await;
+    assert!(matches!(stopped, Err(ServerError::Outranked { held: 9, .. })), "{stopped:?}");
+    assert_eq!(server.client().run("SET key value").error(), None);
 }

@@ -16,7 +16,8 @@ pub(crate) fn restarted(group: u32, run_id: &str, keys: u64, expires: bool) -> C
     let keys = Some(pb::KeyCounts { before: keys, after: 0 });
     let (server, extent) = (address(group, 1), Extent::All.into());
     let loss = pb::DataLoss { group, server, extent, keys, expires, ..Default::default() };
-    Change::MasterRestarted(pb::MasterRestarted { run_id: run_id.into(), loss: Some(loss) })
+    let (run_id, loss) = (run_id.into(), Some(loss));
+    Change::MasterRestarted(pb::MasterRestarted { run_id, loss, has_all_data: false })
 }
 
 pub(crate) fn acknowledged(ids: &[u64]) -> Change {

@@ -193,7 +193,7 @@ impl Servers for Seat {
         server: ProcessAt<'_>,
         _: Option<ProcessAt<'_>>,
         _: Guard,
-    ) -> Result<(), ServerError> {
+    ) -> Result<bool, ServerError> {
         Err(not_asked(server.address))
     }
 

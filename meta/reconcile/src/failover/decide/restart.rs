@@ -1,14 +1,19 @@
 //! Finds what a restarted master has lost, before it is admitted.
 
+use codis_conventions::info::Info;
 use codis_proto::meta::v1 as pb;
+use codis_state::version::V6;
 use pb::data_loss::{Cause, Extent};
 
 use super::Inputs;
 use super::lineage::{Age, has_started_empty, may_evict};
 use crate::failover::act::Action;
-use crate::failover::memory::Note;
+use crate::failover::memory::{Memory, Note};
 use crate::server::Observation;
 use crate::server::recency::Recency;
+
+/// A snapshot that was this old at the last poll cannot have the last tick.
+const RECENT_SAVE_S: u64 = 2;
 
 /// The `actions`, after one that records the loss of the master which they admit. In this order, a
 /// leader that fails between the two forgets nothing.
@@ -20,7 +25,11 @@ pub(super) fn with_loss(inputs: Inputs<'_>, mut actions: Vec<Action>) -> Vec<Act
     });
     let restart = admitted.and_then(|seen| {
         let run_id = seen.stored_run_id().to_owned();
-        Some(pb::MasterRestarted { loss: Some(loss(inputs, seen)?), run_id })
+        let loss = loss(inputs, seen)?;
+        let has_all_data = inputs.group.version >= V6
+            && loss.extent() == Extent::LastSecond
+            && has_stopped_cleanly(inputs, seen);
+        Some(pb::MasterRestarted { loss: Some(loss), run_id, has_all_data })
     });
     if let Some(restart) = restart {
         actions.insert(0, Action::RecordLoss(restart));
@@ -60,6 +69,29 @@ pub(super) fn loss(inputs: Inputs<'_>, seen: &Observation) -> Option<pb::DataLos
         expires: inputs.is_cache(seen),
         ..pb::DataLoss::default()
     })
+}
+
+/// Whether a master that has its last tick also has the writes after it. Redis leaves no sign of a
+/// shutdown, so this excludes the other ways in which its file can have got that tick.
+pub(super) fn has_stopped_cleanly(inputs: Inputs<'_>, seen: &Observation) -> bool {
+    let Inputs { group, memory: Memory { master, .. }, facts } = inputs;
+    let before = facts.last_polled(&group.master.address).filter(|it| it.is_run(&master.run_id));
+    let Some(before) = before.filter(|it| !it.has_failing_disk()) else { return false };
+    // No tick was raised while the leader could not reach it.
+    if master.outage.may_have_served || master.last.lag_of(seen).is_some_and(|lag| !lag.is_zero()) {
+        return false;
+    }
+    if before.has_aof() {
+        // The kernel has the file's end, unless the machine or its disk has failed or hung.
+        return seen.has_aof() && !master.outage.was_silent;
+    }
+    // A shutdown saves only with `save` points, which make other snapshots too.
+    let Info { process, persistence, .. } = &before.info;
+    let since_save_s = process.unix_us.zip(persistence.last_save_unix_s);
+    let since_save_s =
+        since_save_s.map(|(now_us, saved_s)| (now_us / 1_000_000).saturating_sub(saved_s));
+    let has_not_saved = persistence.saves == Some(0) || since_save_s > Some(RECENT_SAVE_S);
+    before.settings.saves() == Some(true) && persistence.is_saving == Some(false) && has_not_saved
 }
 
 /// Whether a server has only what clients have written since its start. Proxies use a master

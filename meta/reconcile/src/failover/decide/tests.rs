@@ -432,6 +432,34 @@ fn the_loss_of_a_restarted_master_does_not_depend_on_who_came_first() {
 }
 
 #[test]
+fn only_a_file_that_nothing_but_a_shutdown_can_have_ended_counts_as_whole() {
+    let (now, address) = (tokio::time::Instant::now(), Group::default().master.address);
+    let snapshots = "aof_enabled:0 save:60 rdb_bgsave_in_progress:0 server_time_usec:900000000";
+    for (before, is_silent, wanted) in [
+        ("aof_enabled:1".to_owned(), false, true),
+        ("aof_enabled:1".to_owned(), true, false),
+        ("aof_enabled:1 aof_last_write_status:err".to_owned(), false, false),
+        (format!("{snapshots} rdb_last_save_time:800"), true, true),
+        (format!("{snapshots} rdb_last_save_time:899"), false, false),
+        (format!("{snapshots} rdb_last_save_time:800 rdb_bgsave_in_progress:1"), false, false),
+        (format!("{snapshots} rdb_last_save_time:800 save:"), false, false),
+        ("aof_enabled:1 run_id:earlier".to_owned(), false, false),
+    ] {
+        let polled = master(100, &format!("run_id:before {before}")).into();
+        let facts = Facts::new(std::sync::Arc::new([(address.clone(), polled)].into()), now, 0);
+        let mut memory = Memory::new(now);
+        (memory.master.run_id, memory.master.last) = ("before".to_owned(), Last::at(100));
+        memory.master.outage.was_silent = is_silent;
+        let inputs = Inputs { group: &Group::default(), memory: &memory, facts: &facts };
+        let seen = master(100, &format!("{before} run_id:after"));
+        assert_eq!(restart::has_stopped_cleanly(inputs, &seen), wanted, "{before} {is_silent}");
+        memory.master.outage.may_have_served = true;
+        let inputs = Inputs { group: &Group::default(), memory: &memory, facts: &facts };
+        assert!(!restart::has_stopped_cleanly(inputs, &seen), "{before}");
+    }
+}
+
+#[test]
 fn a_master_is_replaced_early_only_if_no_replica_has_a_link_and_one_has_the_last_tick() {
     let early = |candidates: &[Candidate], acks| {
         elect(candidates, (acks, 7), |it| it.choose_early()).map(|successor| successor.address)

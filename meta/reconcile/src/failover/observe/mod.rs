@@ -22,7 +22,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use super::group::Group;
-use super::memory::Master;
+use super::memory::{Master, Outage};
 use crate::Context;
 use crate::leader::member::{Lost, Member};
 use crate::server::identity::{self, Doubt};
@@ -80,6 +80,14 @@ pub(crate) async fn check_health<M, S: Masters>(
     };
     let is_refused = matches!(check, Some(HealthCheck::Refused));
     master.refuses = is_refused.then(|| master.refuses.unwrap_or_else(Instant::now));
+    master.outage.has_sign |= !matches!(check, Some(HealthCheck::Silent) | None);
+    if !master.outage.has_sign {
+        let votes = context.reports.of(&master.address);
+        let silent = master.answered.elapsed().saturating_sub(TICK_EVERY);
+        let has_all = votes.against(Duration::ZERO) + votes.idle >= group.proxies;
+        let may_have_served = !has_all || votes.unheard.is_some_and(|unheard| unheard < silent);
+        master.outage = Outage { has_sign: false, was_silent: true, may_have_served };
+    }
     let (run_id, tick, offset) = match check {
         Some(HealthCheck::Answers { run_id, tick, offset }) => {
             (run_id, tick.filter(|tick| *tick > 0), offset)
@@ -104,7 +112,7 @@ pub(crate) async fn check_health<M, S: Masters>(
         master.changed.get_or_insert(master.answered);
         return Health::Changed;
     }
-    (master.changed, master.served) = (None, master.answered);
+    (master.changed, master.served, master.outage) = (None, master.answered, Outage::default());
     let Some(tick) = tick else { return Health::Healthy };
     (master.last.tick, master.ticked) = (tick, master.answered);
     Health::Ticked

@@ -11,11 +11,12 @@ use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
 use codis_service::names::is_name;
 use codis_state::own_replicas;
+use codis_state::promotion::holds_clients;
 use codis_state::version::V5;
 use futures_util::StreamExt;
 use futures_util::stream;
 use pb::command::Change;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::lags::Lags;
 use super::stalls::Stalls;
@@ -71,6 +72,7 @@ pub(crate) async fn run<M: Member, S: Masters>(context: &Context<M, S>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        let _ = timeout(CALM_EVERY_MAX, after_planned_promotions(&context.member)).await;
         let (began, applied) = (Instant::now(), context.member.applied());
         let mut rounds = context.rounds.lock().await;
         // A former leader stops by itself.
@@ -80,6 +82,21 @@ pub(crate) async fn run<M: Member, S: Masters>(context: &Context<M, S>) {
         if period > EVERY {
             context.member.applied_beyond(applied, period.saturating_sub(began.elapsed())).await;
         }
+    }
+}
+
+/// Waits while a planned promotion holds clients. Its steps would wait for the connections.
+async fn after_planned_promotions(member: &impl Member) {
+    let holds = |state: &pb::State| {
+        let holding = state.groups.values().filter(|group| holds_clients(group));
+        holding.flat_map(|group| &group.promotion).any(|it| it.failover.is_none())
+    };
+    loop {
+        let applied = member.applied();
+        if member.read_stale(holds).await != Ok(true) {
+            return;
+        }
+        member.applied_beyond(applied, EVERY).await;
     }
 }
 
