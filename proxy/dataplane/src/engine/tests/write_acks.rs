@@ -182,6 +182,24 @@ fn a_master_that_has_lost_its_replicas_takes_no_writes_until_it_has_them_again()
 }
 
 #[test]
+fn a_new_master_that_gets_its_replicas_while_clients_are_held_refuses_no_write() {
+    let mut rig = rig();
+    let shared = rig.backend("a:1", 0);
+    let released = (*rig.engine.core.routes.topology).clone();
+    let mut held = Topology { epoch: 3, ..released.clone() };
+    held.slots.iter_mut().for_each(|slot| slot.locked = true);
+    rig.engine.on_topology(&Arc::new(held));
+    for now_us in [1_100_000, 2_200_000] {
+        rig.to(now_us);
+        assert!(rig.words(shared).contains("INFO"));
+        rig.has_replicas(0);
+    }
+    rig.engine.on_topology(&Arc::new(Topology { epoch: 4, ..released }));
+    rig.asks(SET);
+    assert_eq!((rig.replies(), rig.words(shared)), (String::new(), SET.to_owned()));
+}
+
+#[test]
 fn a_slot_that_leaves_waits_for_the_writes_that_replicas_have_yet_to_confirm() {
     let mut rig = rig();
     let shared = rig.backend("a:1", 0);

@@ -2,17 +2,26 @@
 
 use super::report::Replicas;
 use crate::engine::core::{Core, Flags};
-use crate::topology::Access;
-use crate::topology::WriteAcks;
+use crate::topology::{Access, Slot, Topology, WriteAcks};
+
+/// Whether a group has slots, and all of them are locked.
+fn is_held(topology: &Topology, group: u32) -> bool {
+    let is_own = |slot: &&Slot| slot.state.group().is_some_and(|it| topology.group(it).id == group);
+    let mut own = topology.slots.iter().filter(is_own).peekable();
+    own.peek().is_some() && own.all(|slot| slot.locked)
+}
 
 impl Core {
     /// Updates a master's health after it has reported its replicas.
     pub(super) fn note_replicas(&mut self, server: u16, replicas: Replicas) {
-        let target = &mut self.routes.servers[usize::from(server)];
+        let (topology, target) =
+            (&self.routes.topology, &mut self.routes.servers[usize::from(server)]);
         let WriteAcks { replicas: wanted, timeout_us } = target.write_acks;
         let health = &mut target.health;
         // A replica that hangs stays on the master's list for a minute.
         let has_few = replicas.online < wanted || health.is_late && replicas.prompt < wanted;
+        // A promotion holds the clients until the new master has its replicas.
+        let has_few = has_few && !is_held(topology, target.group);
         health.is_late &= has_few;
         // A new master has no replicas for a moment.
         let since = health.lacking_since_us.unwrap_or(self.now_us);
