@@ -42,6 +42,12 @@ impl Contact {
         self.0.lock().map_or(Duration::ZERO, |last| last.round_trip)
     }
 
+    /// The longest [`Self::timeout`], for those who measure no round trips.
+    #[must_use]
+    pub const fn timeout_anywhere(work: Duration) -> Duration {
+        work.saturating_add(ROUND_TRIP_MAX.saturating_mul(FIRST_REPLY_ROUND_TRIPS))
+    }
+
     /// How long a reply may take if the server itself may take `work`.
     pub fn timeout(&self, work: Duration) -> Duration {
         work + self.round_trip() * FIRST_REPLY_ROUND_TRIPS

@@ -6,7 +6,7 @@
 //! slow or dies, and the attempt then does not count.
 
 use super::hold::{ANSWER_MAX, Holders, RoundTrips};
-use super::server::ServerConnection;
+use super::server::{ServerConnection, URGENT_SILENCE_MAX};
 use super::{Product, View};
 use crate::{BackupError, Layout, Result, moment};
 use codis_conventions::connection;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// How long writes may be held, besides the time that a proxy's distance takes. The limit doubles
 /// after each cut that it was too short for, and halves after some that it was enough for.
@@ -158,15 +158,14 @@ impl Cutter {
         let reached = view.layout.owners().map(|group| {
             let address = view.layout.master(group).unwrap_or_default();
             let known = known.remove(&group).filter(|it| it.address == address && it.is_usable());
-            let silent = move |_| BackupError::server(address, "it does not answer");
-            // Each step has its own timeout, because a distant master needs its round trips.
             async move {
-                let connect = ServerConnection::master(product, view, group);
+                let connect =
+                    ServerConnection::master_within(product, view, group, URGENT_SILENCE_MAX);
                 let mut master = match known {
                     Some(master) => master,
-                    None => timeout(ANSWER_MAX * 2, connect).await.map_err(silent)??,
+                    None => connect.await?,
                 };
-                timeout(ANSWER_MAX * 2, master.stream()).await.map_err(silent)??;
+                master.stream().await?;
                 Ok::<_, BackupError>((group, master))
             }
         });

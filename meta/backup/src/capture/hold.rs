@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long proxies and masters may take to answer while no writes are held.
+/// How long a proxy may take to answer while no writes are held.
 pub(super) const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 /// Round trips that differ by less than this may differ by chance.

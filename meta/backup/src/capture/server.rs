@@ -2,7 +2,7 @@
 
 use super::{Product, View};
 use crate::{BackupError, Result};
-use codis_client::{Client, Login, Request, Socket, Value, good, request};
+use codis_client::{Client, Contact, Login, Request, Socket, Value, good, request};
 use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{Fence, secret_of};
 use codis_conventions::info::{Info, Position, Replication};
@@ -12,48 +12,64 @@ use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a server may take to connect or to answer.
-const CALL_MAX: Duration = Duration::from_secs(5);
+/// How long a server may be silent.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// The same while the other groups wait for it.
+pub(super) const URGENT_SILENCE_MAX: Duration =
+    Contact::timeout_anywhere(Duration::from_millis(500));
 
 /// A connection for questions.
 pub struct ServerConnection {
     /// The server's address.
     pub address: String,
     client: Client,
+    silence_max: Duration,
 }
 
 async fn in_time<T, E: Display>(
-    address: &str,
+    (address, limit): (&str, Duration),
     work: impl Future<Output = std::result::Result<T, E>>,
 ) -> Result<T> {
     let failed = |why: &str| BackupError::server(address, without_arguments(why));
-    let ended = timeout(CALL_MAX, work).await.map_err(|_| failed("it does not answer"))?;
+    let ended = timeout(limit, work).await.map_err(|_| failed("it does not answer"))?;
     ended.map_err(|error| failed(&error.to_string()))
 }
 
-async fn log_in(product: &dyn Product, address: &str) -> Result<Socket> {
+async fn log_in(product: &dyn Product, address: &str, silence_max: Duration) -> Result<Socket> {
     let login = Login::with_password(product.password());
-    let connected = codis_client::connect(product.dialer(), address, &login, CALL_MAX).await;
+    let connected = codis_client::connect(product.dialer(), address, &login, silence_max).await;
     connected.map_err(|error| BackupError::server(address, error))
 }
 
 impl ServerConnection {
     /// Connects to any server, and logs in.
     pub async fn connect(product: &dyn Product, address: &str) -> Result<Self> {
-        Ok(Self::new(address, log_in(product, address).await?))
+        Ok(Self::new(address, log_in(product, address, SILENCE_MAX).await?))
     }
 
     /// Uses a socket that has logged in.
     #[must_use]
     pub fn new(address: &str, socket: Socket) -> Self {
-        Self { address: address.to_owned(), client: Client::new(socket) }
+        Self { address: address.to_owned(), client: Client::new(socket), silence_max: SILENCE_MAX }
     }
 
     /// Connects to a group's master. A process that has restarted may have lost the data, so it
     /// counts only after the leader has admitted it.
     pub async fn master(product: &dyn Product, view: &View, group: u32) -> Result<Self> {
+        Self::master_within(product, view, group, SILENCE_MAX).await
+    }
+
+    /// The same for a connection on which each reply must come within `silence_max`.
+    pub(super) async fn master_within(
+        product: &dyn Product,
+        view: &View,
+        group: u32,
+        silence_max: Duration,
+    ) -> Result<Self> {
         let address = view.layout.master(group).ok_or(format!("group {group} has no server"))?;
-        let mut server = Self::connect(product, address).await?;
+        let socket = log_in(product, address, silence_max).await?;
+        let mut server = Self { silence_max, ..Self::new(address, socket) };
         let questions = [["INFO", "server"], ["GET", FENCE_KEY], ["ACL", "USERS"]];
         let replies = server.ask(&questions.map(|words| request(&words))).await?.try_into();
         let [info, key, users]: [Value; 3] =
@@ -76,7 +92,7 @@ impl ServerConnection {
 
     /// The connections for a follower of the same server.
     pub async fn for_follower(&self, product: &dyn Product) -> Result<[Socket; 2]> {
-        let connect = || log_in(product, &self.address);
+        let connect = || log_in(product, &self.address, self.silence_max);
         Ok(tokio::try_join!(connect(), connect())?.into())
     }
 
@@ -91,7 +107,7 @@ impl ServerConnection {
 
     /// Returns the replies, errors included.
     pub async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Value>> {
-        in_time(&self.address, self.client.ask(requests)).await
+        in_time((&self.address, self.silence_max), self.client.ask(requests)).await
     }
 
     /// Returns the reply, or fails with its error.
@@ -106,7 +122,7 @@ impl ServerConnection {
 
     /// Runs requests as a transaction. Returns `None` if a watched key has changed.
     pub async fn transact(&mut self, requests: Vec<Request>) -> Result<Option<Vec<Value>>> {
-        in_time(&self.address, self.client.transact(requests)).await
+        in_time((&self.address, self.silence_max), self.client.transact(requests)).await
     }
 
     /// What the server says about its replication.

@@ -13,8 +13,8 @@ use std::io::Write as _;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a replica may take to catch up, and how often it is asked.
-const CATCH_UP_MAX: Duration = Duration::from_secs(3);
+/// How long a replica that catches up may stand still, and how often it is asked.
+const STANDSTILL_MAX: Duration = Duration::from_secs(3);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
 
 /// How much is given to the store at once.
@@ -140,7 +140,7 @@ impl Begun {
 }
 
 async fn catch_up(replica: &mut ServerConnection, id: &str, offset: u64) -> Result<()> {
-    let until = Instant::now() + CATCH_UP_MAX;
+    let (mut reached, mut advanced) = (None, Instant::now());
     loop {
         let info = replica.replication().await?;
         if !info.is_linked() || info.id.as_deref() != Some(id) {
@@ -149,7 +149,9 @@ async fn catch_up(replica: &mut ServerConnection, id: &str, offset: u64) -> Resu
         if info.offset >= Some(offset) {
             return Ok(());
         }
-        if Instant::now() >= until {
+        if info.offset > reached {
+            (reached, advanced) = (info.offset, Instant::now());
+        } else if advanced.elapsed() >= STANDSTILL_MAX {
             return Err(replica.failed("it lags"));
         }
         sleep(CATCH_UP_PAUSE).await;

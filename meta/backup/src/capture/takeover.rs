@@ -4,7 +4,7 @@
 //! leaders overlap: the new one follows the masters at once, and the old one goes on storing their
 //! writes for a moment. The new one continues the log when that has reached its own first byte.
 
-use super::server::ServerConnection;
+use super::server::{ServerConnection, URGENT_SILENCE_MAX};
 use super::stream::Stream;
 use super::{Shared, View};
 use crate::format::{Head, Segment};
@@ -23,9 +23,6 @@ pub(super) const SEAL_EVERY: Duration = Duration::from_millis(250);
 
 /// The former leader is gone if its log has not grown for this long.
 const QUIET_MAX: Duration = Duration::from_secs(2);
-
-/// How long a master may take to accept the new leader.
-const ATTACH_MAX: Duration = Duration::from_secs(3);
 
 /// How many bytes the new leader keeps meanwhile. The masters keep the rest.
 const HELD_BYTES_MAX: usize = 48 << 20;
@@ -46,10 +43,10 @@ type Needs = Mutex<BTreeMap<u32, (String, u64)>>;
 
 pub(super) async fn take_over(shared: &Shared, url: &str, name: &SeriesName) -> Result<Takeover> {
     let (view, needs) = (shared.view(), Needs::default());
-    let attach = |group| timeout(ATTACH_MAX, attach(shared, &view, group, &needs));
+    let attach = |group| attach(shared, &view, group, &needs);
     let streams = join_all(view.layout.groups.keys().copied().map(attach)).await;
     // The tracks deal with masters that do not answer.
-    let mut streams: BTreeMap<u32, Stream> = streams.into_iter().flatten().flatten().collect();
+    let mut streams: BTreeMap<u32, Stream> = streams.into_iter().flatten().collect();
     let (is_done, held) = (AtomicBool::new(false), AtomicUsize::new(0));
     let hold = join_all(streams.iter_mut().map(async |(group, stream)| {
         while !is_done.load(Relaxed) {
@@ -71,12 +68,14 @@ pub(super) async fn take_over(shared: &Shared, url: &str, name: &SeriesName) -> 
 }
 
 async fn attach(shared: &Shared, view: &View, group: u32, needs: &Needs) -> Option<(u32, Stream)> {
-    let mut master = ServerConnection::master(&*shared.product, view, group).await.ok()?;
+    let master = ServerConnection::master_within(&*shared.product, view, group, URGENT_SILENCE_MAX);
+    let mut master = master.await.ok()?;
     let sockets = master.for_follower(&*shared.product).await.ok()?;
     let (id, offset, replication) = master.stream().await.ok()?;
     // Without a backlog, the master would make a snapshot.
     let backlog = replication.backlog_start().filter(|_| replication.has_backlog == Some(true))?;
-    let stream = Stream::attach(&master, sockets, id.clone(), offset).await.ok()?;
+    let attached = Stream::attach(&master, sockets, id.clone(), offset);
+    let stream = timeout(URGENT_SILENCE_MAX, attached).await.ok()?.ok()?;
     needs.lock().insert(group, (id, backlog.midpoint(offset)));
     Some((group, stream))
 }
