@@ -4,6 +4,7 @@
 
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, last_lines, say};
+use crate::distance;
 use crate::draw::{Disk, Fault, Victim};
 use crate::faults::Strike;
 use crate::ledger::Exposure;
@@ -176,6 +177,8 @@ fn compare(cluster: &Cluster, pairs: &[Pair], moment_ms: u64, losses: &[Lost]) -
     let keys = pairs.iter().flat_map(|pair| &pair.keys).map(String::as_str);
     let read = session.call(&["MGET"].into_iter().chain(keys).collect::<Vec<_>>());
     let read = read.map_err(|error| Rule::Heals.broken(error))?;
+    // While one group has all slots, writes go on until the leader's question has reached it.
+    let until_ms = moment_ms + 2 * distance::delay(&cluster.setup).as_millis() as u64;
     for (pair, values) in pairs.iter().zip(read.items().chunks(2)) {
         let amount = |at: usize| match values[at].is_null() {
             true => 0,
@@ -183,7 +186,7 @@ fn compare(cluster: &Cluster, pairs: &[Pair], moment_ms: u64, losses: &[Lost]) -
         };
         let may_have_lost =
             losses.iter().any(|lost| lost.after_ms <= moment_ms && pair.is_during(lost.written));
-        let checked = pair.check([amount(0), amount(1)], moment_ms, may_have_lost);
+        let checked = pair.check([amount(0), amount(1)], [moment_ms, until_ms], may_have_lost);
         checked.map_err(|how| Rule::Backups.broken(format!("at {moment_ms}, {how}")))?;
     }
     say(&format!("the restore of {moment_ms} is right"));

@@ -24,6 +24,9 @@ const LARGE_ELEMENTS: usize = 400;
 
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
+/// So about 200 keys expire in each second.
+const SESSIONS_PER_BATCH: usize = 10;
+
 /// How many items a pipeline has when the data is loaded or read back. The buffers for more would
 /// make a small server evict.
 const PIPELINE_ITEMS: usize = 32;
@@ -100,7 +103,34 @@ impl Clients {
             };
             spawn(move || writer.run());
         }
+        let own = Arc::clone(&clients);
+        spawn(move || own.write_sessions(&mut Rng::with_seed(seed)));
         clients
+    }
+
+    /// Writes keys that expire soon, and that nobody reads, while the writers run.
+    fn write_sessions(&self, rng: &mut Rng) {
+        let mut session = Session::to(&self.proxies[0]);
+        loop {
+            let set = |_| {
+                let (key, ms) = (format!("session:{}", rng.u32(..)), rng.u32(50..1500));
+                command(&["SET", &key, "x", "PX", &ms.to_string()])
+            };
+            let sets = Vec::from_iter((0..SESSIONS_PER_BATCH).map(set));
+            // The writers count the errors.
+            self.unless_paused(|| drop(session.pipeline(&sets)));
+        }
+    }
+
+    /// Sends a batch unless the writers are paused, and waits until the next one is due.
+    fn unless_paused(&self, send: impl FnOnce()) {
+        // In this order, so that `are_idle` cannot miss a batch that is about to begin.
+        self.busy.fetch_add(1, SeqCst);
+        if !self.paused.load(SeqCst) {
+            send();
+        }
+        self.busy.fetch_sub(1, SeqCst);
+        sleep(BATCH_INTERVAL);
     }
 
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
@@ -259,14 +289,9 @@ struct Writer {
 
 impl Writer {
     fn run(mut self) {
+        let clients = Arc::clone(&self.clients);
         loop {
-            // In this order, so that `are_idle` cannot miss a batch that is about to begin.
-            self.clients.busy.fetch_add(1, SeqCst);
-            if !self.clients.paused.load(SeqCst) {
-                self.write_batch();
-            }
-            self.clients.busy.fetch_sub(1, SeqCst);
-            sleep(BATCH_INTERVAL);
+            clients.unless_paused(|| self.write_batch());
         }
     }
 

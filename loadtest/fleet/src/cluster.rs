@@ -1,5 +1,6 @@
 //! The servers, members and proxies of one seed, each on its own host.
 
+use crate::distance;
 use crate::draw::{Naming, Place, Replication, Setup};
 use crate::releases::{Installed, Release};
 use crate::rules::{Checked, PATIENCE, Rule};
@@ -71,7 +72,8 @@ impl Cluster {
             let name = format!("{program}-{}", host.ip());
             Site { folder: Some(folder.join(&name)), name, host: Some(host) }
         };
-        let hosts: Vec<_> = (0..setup.members).map(|_| Arc::new(network.host())).collect();
+        let hosts: Vec<_> =
+            (0..setup.members).map(|_| Arc::new(distance::host(&network, setup))).collect();
         let mut founders = MemberOptions::founders_on(&programs.join("codis-meta"), &hosts);
         for (member, host) in founders.iter_mut().zip(hosts) {
             (member.product, member.site) = (PRODUCT.to_owned(), site("codis-meta", host));
@@ -108,7 +110,7 @@ impl Cluster {
         let proxies = [(); PROXIES].map(|()| ProxyOptions {
             product: PRODUCT.to_owned(),
             ports: Some((PROXY_PORT, PROXY_ADMIN_PORT)),
-            site: site("codis-proxy", Arc::new(cluster.network.host())),
+            site: site("codis-proxy", Arc::new(distance::host(&cluster.network, setup))),
             ..product.proxy_options(&programs.join("codis-proxy")).shards(1)
         });
         product.try_add_proxies(&proxies).unwrap_or_else(ClusterError::panic::<()>);
@@ -124,7 +126,8 @@ impl Cluster {
 
     fn new_server(&self, gid: u64, release: Release) -> Server {
         let program = (release, self.installed.program(release));
-        Server::new(&self.setup, gid, program, self.network.host(), &self.folder)
+        let host = distance::host(&self.network, &self.setup);
+        Server::new(&self.setup, gid, program, host, &self.folder)
     }
 
     fn launch(&mut self, mut server: Server) -> String {

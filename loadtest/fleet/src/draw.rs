@@ -5,6 +5,7 @@ use fastrand::Rng;
 use std::fmt;
 use std::time::Duration;
 
+/// A planned promotion follows them.
 const EPISODES: usize = 3;
 
 #[derive(Debug)]
@@ -129,6 +130,17 @@ pub(crate) struct Setup {
     pub(crate) replication: Replication,
     pub(crate) naming: Naming,
     pub(crate) extras: Extras,
+    /// `None` if all machines are in one place.
+    pub(crate) regions: Option<Regions>,
+}
+
+/// Each machine is in one of three regions. Clients and the operator are near to all.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Regions {
+    /// The time that a packet takes from one to another.
+    pub(crate) delay: Duration,
+    /// Seeds the region of each machine.
+    pub(crate) choices: u64,
 }
 
 /// What happens in each episode, besides its operation and its fault.
@@ -309,7 +321,11 @@ pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
         }
     }
     configure(&mut Rng::with_seed(!seed), &mut setup);
-    let episodes = (0..EPISODES).map(|_| episode(rng, &setup)).collect();
+    setup.regions = regions(&mut Rng::with_seed(seed.rotate_left(32) ^ 3));
+    let (fault, during, fault_after) = Default::default();
+    let operation = Some(Operation::Promote);
+    let promotion = Episode { operation, fault, during, fault_after, choices: seed };
+    let episodes = (0..EPISODES).map(|_| episode(rng, &setup)).chain([promotion]).collect();
     let import = percent(rng, if setup.memory == Memory::Roomy { 80 } else { 30 })
         .then(|| import(rng, installed));
     // It would only wait for room.
@@ -334,6 +350,11 @@ pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
         [(1, Pressure::Stall), (1, Pressure::SlowPipeline), (2 * persists, Pressure::FullDisk)];
     let pressure = Some(weighted(&mut Rng::with_seed(seed.rotate_left(32) ^ 2), &pressures));
     Plan { seed, setup, episodes, pressure, rounds, import, backups, changes_password, name_faults }
+}
+
+fn regions(rng: &mut Rng) -> Option<Regions> {
+    let delay_ms = weighted(rng, &[(6, None), (1, Some(5)), (1, Some(30)), (2, Some(100))])?;
+    Some(Regions { delay: Duration::from_millis(delay_ms), choices: rng.u64(..) })
 }
 
 /// Decides whether the servers have host names, and what then happens to these.
@@ -434,6 +455,7 @@ fn setup(rng: &mut Rng) -> Setup {
         replication: Replication::default(),
         naming: Naming::Ip,
         extras: Extras::default(),
+        regions: None,
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::backups::{self, Backup};
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, kill, relaunch, say};
+use crate::distance;
 use crate::draw::{
     Episode, Extras, NameFault, Operation, Persistence, Plan, Pressure, Reshape, Round,
 };
@@ -14,6 +15,7 @@ use crate::names;
 use crate::operations::{self, Groups};
 use crate::operator::{self, Healed};
 use crate::password;
+use crate::promotions;
 use crate::releases::Installed;
 use crate::rules::{Broken, Checked, PATIENCE, Rule};
 use crate::server::PASSWORD;
@@ -174,6 +176,7 @@ impl History {
             // The earlier ones may have been evicted.
             self.clients.load_collections();
         }
+        distance::begin(&self.cluster, moves);
         self.clients.resume();
         sleep(Duration::from_millis(rng.u64(300..1200)));
         let groups = choose_groups(&self.healed.status, episode, rng);
@@ -192,6 +195,7 @@ impl History {
         let (cluster, status) = (&mut self.cluster, &self.healed.status);
         let gid = status.slots[rng.usize(..status.slots.len())].gid;
         let (failures, master) = (self.clients.failures(), status.master(gid).to_owned());
+        distance::begin(cluster, false);
         self.clients.resume();
         let was_busy = Strike { cluster, status, gid, is_alone: true, rng }.press(pressure)?;
         // A master with a full disk hands over all its writes.
@@ -220,8 +224,10 @@ impl History {
         // On a busy machine, a slow proxy would be fenced off.
         let deadline = if round.fault.is_some() { "2s" } else { "1m" };
         cluster.must(&format!("config set barrier_deadline={deadline}"))?;
+        distance::begin(cluster, round.change != Reshape::Replace);
         self.clients.resume();
         let Some(declared) = shapes::begin(round.change, cluster, status, rng)? else {
+            distance::end(cluster);
             return Ok(());
         };
         if let Some(fault) = round.fault {
@@ -282,6 +288,7 @@ impl History {
     /// Heals the product, and checks all data.
     fn settle(&mut self, events: &Events, rng: &mut Rng) -> Checked {
         let healed = operator::heal(&mut self.cluster, &self.clients)?;
+        distance::end(&self.cluster);
         self.remedies += healed.remedies;
         let exposures = self.exposures(events, &healed);
         self.backup.iter_mut().for_each(|backup| backup.expose(self.healed.at, &exposures));
@@ -356,6 +363,10 @@ impl History {
         let (mut events, mut running) = (Events::default(), None);
         let begin = |during| transitions::begin(during, cluster, status.group(groups.target), rng);
         let held = episode.during.map(begin);
+        let (group, delay) = (status.group(groups.target), episode.fault.and(episode.fault_after));
+        let is_planned = episode.operation == Some(Operation::Promote) && group.servers.len() > 1;
+        let measure = || promotions::Before::measure(cluster, &self.clients, group);
+        let promotion = (is_planned && delay.is_none()).then(measure).transpose()?;
         match episode.operation {
             Some(Operation::RestoreDump) => {
                 events.restored = Some(operations::restore_dump(cluster, &self.clients)?);
@@ -365,7 +376,6 @@ impl History {
             }
             None => {}
         }
-        let delay = episode.fault.and(episode.fault_after);
         if let Some(delay) = delay {
             sleep(delay);
         } else if let Some(running) = running.take() {
@@ -373,6 +383,7 @@ impl History {
                 Err(broken) if broken.rule == Rule::HonestExit => self.minor.push(broken),
                 result => result?,
             }
+            self.minor.extend(promotion.and_then(|it| it.check(cluster, &self.clients).err()));
             let before = std::mem::replace(&mut status, cluster.status()?);
             let has_same_master = |group: &Group| group.servers[0] == status.master(group.gid);
             if let Some(traits) = traits.filter(|_| before.groups.iter().all(has_same_master)) {

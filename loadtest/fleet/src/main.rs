@@ -13,6 +13,7 @@
 mod backups;
 mod clients;
 mod cluster;
+mod distance;
 mod draw;
 mod faults;
 mod history;
@@ -26,6 +27,7 @@ mod operator;
 mod pairs;
 mod password;
 mod pressure;
+mod promotions;
 mod releases;
 mod rules;
 mod server;
@@ -151,6 +153,10 @@ fn run_inside(options: &Options, installed: &Installed) -> bool {
     } else if options.only_standby {
         standby()
     } else {
+        if let Some(Err(reason)) = plan.setup.regions.map(|_| network.allow_regions()) {
+            println!("all machines are in one place, because {reason}");
+            plan.setup.regions = None;
+        }
         println!("{plan}");
         let history = history::run(&plan, installed, &programs, (Rc::clone(&network), &folder));
         history.and_then(|summary| match options.seed % 4 {
@@ -178,6 +184,12 @@ fn run_all(options: &Options, installed: &Installed) -> bool {
     };
     for release in installed.missing() {
         lacks(&format!("{release} is not installed; run scripts/servers.sh install"));
+    }
+    if let Err(reason) = Network::check_regions() {
+        lacks(&format!("no machine can be far away: {reason}"));
+        if !options.skip_missing {
+            return false;
+        }
     }
     if let Err(reason) = Sandbox::check() {
         lacks(&reason);

@@ -2,9 +2,10 @@
 
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, last_lines, say};
+use crate::distance;
 use crate::draw::{Naming, Operation};
 use crate::operator::{self, POLL_INTERVAL};
-use crate::rules::{Checked, PATIENCE, Rule};
+use crate::rules::{Checked, Rule};
 use crate::status::Status;
 use codis_testbed::Process;
 use fastrand::Rng;
@@ -124,7 +125,7 @@ impl Running {
             if let Some(exit) = self.process.ended() {
                 break exit;
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > distance::patience(&cluster.setup) {
                 let (line, output) = (&self.line, last_lines(&self.process.printed()));
                 return Err(Rule::OperationsEnd.broken(format!("`{line}` does not end: {output}")));
             }

@@ -4,8 +4,9 @@
 
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, say};
+use crate::distance;
 use crate::draw::Memory;
-use crate::rules::{Checked, PATIENCE, Rule};
+use crate::rules::{Checked, Rule};
 use crate::server::{Info, Server};
 use crate::status::{Group, Status};
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ pub(crate) struct Healed {
 pub(crate) fn heal(cluster: &mut Cluster, clients: &Clients) -> Checked<Healed> {
     clients.pause();
     let (began, mut acted) = (Instant::now(), Instant::now());
+    let patience = distance::patience(&cluster.setup);
     let (mut remedies, mut forced, mut healthy_since) = (0, Vec::new(), None);
     loop {
         let (at, are_idle) = (Instant::now(), clients.are_idle());
@@ -59,7 +61,7 @@ pub(crate) fn heal(cluster: &mut Cluster, clients: &Clients) -> Checked<Healed> 
                 return Ok(Healed { status, at, replication_ids, remedies, forced });
             }
             Ok(()) => {}
-            Err(problem) if began.elapsed() > PATIENCE + HESITATION * remedies.min(5) as u32 => {
+            Err(problem) if began.elapsed() > patience + HESITATION * remedies.min(5) as u32 => {
                 let problems = &status.problems;
                 return Err(Rule::Heals.broken(format!("{problem}; status says {problems:?}")));
             }
@@ -126,7 +128,7 @@ fn replicates(cluster: &Cluster, group: &Group) -> Result<(), String> {
                 || info.number("master_repl_offset") < leading.number("master_repl_offset")
         };
         if lags(&info) {
-            sleep(Duration::from_millis(50));
+            sleep(Duration::from_millis(50) + distance::delay(&cluster.setup));
             info = server.info()?;
         }
         let busy = ["loading", "aof_rewrite_in_progress", "aof_rewrite_scheduled"];

@@ -1,9 +1,10 @@
 //! Changes of the product's shape: `scale`, `apply`, and a spare that replaces a replica.
 
 use crate::cluster::{Cluster, say};
+use crate::distance;
 use crate::draw::Reshape;
 use crate::operator::{HESITATION, POLL_INTERVAL, allow_evictions, follows, sync_left_alone};
-use crate::rules::{Checked, PATIENCE, Rule};
+use crate::rules::{Checked, Rule};
 use crate::server::Server;
 use crate::status::{Group, Status};
 use fastrand::Rng;
@@ -124,7 +125,7 @@ fn wait(cluster: &Cluster, difference: impl Fn(&Status) -> Option<String>) -> Ch
     loop {
         let status = cluster.status()?;
         let Some(how) = difference(&status) else { return Ok(()) };
-        if began.elapsed() > 2 * PATIENCE {
+        if began.elapsed() > 2 * distance::patience(&cluster.setup) {
             return Err(Rule::Shapes.broken(format!("{how}; status says {:?}", status.problems)));
         }
         allow_evictions(cluster, &status);

@@ -38,18 +38,18 @@ impl Pair {
         self.times.iter().any(|(sent, acknowledged)| *acknowledged >= from && *sent <= until)
     }
 
-    /// Checks the amounts at a moment. With `may_have_lost`, Redis itself may have lost writes.
+    /// Checks the amounts at a moment, which is between two times. With `may_have_lost`, Redis itself may have lost writes.
     pub(crate) fn check(
         &self,
         amounts: [i64; 2],
-        at_ms: u64,
+        [from_ms, until_ms]: [u64; 2],
         may_have_lost: bool,
     ) -> Result<(), String> {
         let count =
             |is_so: &dyn Fn(&&(u64, u64)) -> bool| self.times.iter().filter(is_so).count() as i64;
         let least =
-            if may_have_lost { 0 } else { count(&|(_, acknowledged)| *acknowledged < at_ms) };
-        let most = count(&|(sent, _)| *sent <= at_ms) + i64::from(self.has_failed);
+            if may_have_lost { 0 } else { count(&|(_, acknowledged)| *acknowledged < from_ms) };
+        let most = count(&|(sent, _)| *sent <= until_ms) + i64::from(self.has_failed);
         let [taken, given] = [-amounts[0], amounts[1]];
         let adds_up = taken == given || may_have_lost || self.has_failed;
         match adds_up && [taken, given].iter().all(|amount| (least..=most).contains(amount)) {
@@ -121,8 +121,10 @@ mod tests {
         let times = vec![(10, 11), (20, 30), (40, 41)];
         let pair = Pair { keys: Default::default(), times, has_failed: false };
         let right = [[0, 0], [-1, 1], [-2, 2], [-3, 3], [-1, 2]]
-            .map(|it| pair.check(it, 25, false).is_ok());
+            .map(|it| pair.check(it, [25; 2], false).is_ok());
         assert_eq!(right, [false, true, true, false, false]);
-        assert!(pair.check([0, 2], 25, true).is_ok() && pair.check([0, 3], 25, true).is_err());
+        assert!(
+            pair.check([0, 2], [25; 2], true).is_ok() && pair.check([0, 3], [25; 2], true).is_err()
+        );
     }
 }

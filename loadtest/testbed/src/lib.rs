@@ -19,6 +19,7 @@ mod codis_server;
 mod extent;
 mod http;
 mod limits;
+mod long_cable;
 mod member;
 mod names;
 mod network;

@@ -1,17 +1,35 @@
 //! Emulated machines, and the cables between them.
 
 use crate::sandbox::{ip, run};
-use crate::{Process, eventually};
-use std::cell::Cell;
+use crate::{Process, eventually, long_cable};
+use parking_lot::Mutex;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// A switch that connects [`Host`]s. This process is at [`Network::ADDRESS`] on it. There can be
 /// only one per [`Sandbox`](crate::Sandbox).
 #[derive(Debug)]
 pub struct Network {
     hosts: Cell<u8>,
+    /// `None` while hosts get cables that take no time.
+    regions: RefCell<Option<Arc<Mutex<Regions>>>>,
 }
+
+/// Where hosts are.
+#[derive(Debug, Default)]
+struct Regions {
+    /// The region of each host, by its number.
+    of_hosts: BTreeMap<u8, u8>,
+    /// The time from any region to another one.
+    delay: Duration,
+}
+
+/// The first bytes of the MAC address of every host. The last one is its number.
+const CARDS: [u8; 5] = [0x02, 0x77, 0, 0, 0];
 
 /// A network namespace with one address, connected to a [`Network`]. Programs in it see a separate
 /// machine.
@@ -20,6 +38,7 @@ pub struct Host {
     number: u8,
     /// Keeps the namespace alive. Its process id identifies the namespace.
     holder: Process,
+    regions: Option<Arc<Mutex<Regions>>>,
 }
 
 impl Network {
@@ -40,7 +59,31 @@ impl Network {
         ip("link add codis0 type bridge");
         ip(&format!("addr add {}/24 dev codis0", Self::ADDRESS));
         ip("link set codis0 up");
-        Self { hosts: Cell::new(0) }
+        Self { hosts: Cell::new(0), regions: RefCell::default() }
+    }
+
+    /// Checks that this machine allows regions.
+    ///
+    /// # Errors
+    /// This user cannot create TAP devices.
+    pub fn check_regions() -> Result<(), String> {
+        let opened = std::fs::File::options().read(true).write(true).open("/dev/net/tun");
+        opened.map(drop).map_err(|error| format!("/dev/net/tun cannot be opened: {error}"))
+    }
+
+    /// Lets the hosts that are connected from now on be in different regions.
+    ///
+    /// # Errors
+    /// See [`Network::check_regions`].
+    pub fn allow_regions(&self) -> Result<(), String> {
+        Self::check_regions()?;
+        self.regions.borrow_mut().get_or_insert_default();
+        Ok(())
+    }
+
+    /// Sets the time that a packet takes from one region to another. This process is near to all.
+    pub fn set_delay(&self, delay: Duration) {
+        self.regions.borrow().iter().for_each(|regions| regions.lock().delay = delay);
     }
 
     /// Connects another host.
@@ -51,19 +94,32 @@ impl Network {
     pub fn host(&self) -> Host {
         let number = self.hosts.get() + 1;
         self.hosts.set(number);
-        Host::connect(number)
+        Host::connect(number, self.regions.borrow().clone())
     }
 }
 
 impl Host {
-    fn connect(number: u8) -> Self {
+    fn connect(number: u8, regions: Option<Arc<Mutex<Regions>>>) -> Self {
         let sleep = ["--net", "sleep", "infinity"].map(str::to_owned);
         let holder = Process::start(Path::new("unshare"), &sleep, Path::new("/dev/null"));
-        let host = Host { number, holder };
+        let host = Host { number, holder, regions };
         eventually("the host's namespace is there", || host.is_apart());
         let (cable, id, address) = (host.cable(), host.holder.id(), host.ip());
-        let card = format!("name eth0 address 02:77:00:00:00:{number:02x} netns {id}");
-        ip(&format!("link add {cable} type veth peer {card}"));
+        let card = format!("name eth0 address 02:77:00:00:00:{number:02x}");
+        if let Some(regions) = host.regions.clone() {
+            let delay = move |to: &[u8]| {
+                let Regions { of_hosts, delay } = &*regions.lock();
+                let region = |number| of_hosts.get(number).copied().unwrap_or(0);
+                let is_far = to.starts_with(&CARDS) && region(&to[5]) != region(&number);
+                if is_far { *delay } else { Duration::ZERO }
+            };
+            let inner = format!("{cable}-{id}");
+            long_cable::lay((&inner, &cable), delay).expect("TAP devices can be created");
+            ip(&format!("link set {inner} netns {id}"));
+            host.run_ip(&format!("link set {inner} {card}"));
+        } else {
+            ip(&format!("link add {cable} type veth peer {card} netns {id}"));
+        }
         ip(&format!("link set {cable} master codis0 up"));
         host.run_ip("link set lo up");
         host.run_ip(&format!("addr add {address}/24 dev eth0"));
@@ -78,7 +134,12 @@ impl Host {
 
     /// Ends [`Host::power_off`]. It has the same addresses, and knows none of its connections.
     pub fn power_on(&mut self) {
-        *self = Self::connect(self.number);
+        *self = Self::connect(self.number, self.regions.clone());
+    }
+
+    /// Moves it from region 0 to another one. See [`Network::allow_regions`].
+    pub fn move_to(&self, region: u8) {
+        self.regions.iter().for_each(|it| _ = it.lock().of_hosts.insert(self.number, region));
     }
 
     /// Its address on the network.
@@ -189,6 +250,33 @@ mod tests {
         assert!(!client.something_comes_within(Duration::from_millis(200)));
         host.plug();
         assert_eq!(client.read(), Value::Simple(b"PONG".to_vec()));
+    }
+
+    #[test]
+    fn packets_between_regions_wait_for_their_delay() {
+        let name = "network::tests::packets_between_regions_wait_for_their_delay";
+        if Sandbox::enter(name) != Sandbox::Entered {
+            return;
+        }
+        let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
+        let network = Network::new();
+        if let Err(reason) = network.allow_regions() {
+            return crate::not_tested(&format!("regions, because {reason}"));
+        }
+        let hosts = [(); 3].map(|()| network.host());
+        let _servers = hosts.each_ref().map(|host| redis_on(host, folder.path()));
+        hosts[2].move_to(1);
+        network.set_delay(Duration::from_secs(3600));
+        let [_, mut near, mut far] = hosts.each_ref().map(|host| {
+            let address = format!("{}:6379", host.ip());
+            eventually("redis answers", || Client::try_connect(&address).is_ok());
+            let mut client = Client::connect(&address);
+            assert_eq!(client.run("SET key value"), Value::ok());
+            client
+        });
+        let migrate = |ms: u32| format!("MIGRATE {} 6379 key 0 {ms} REPLACE", hosts[0].ip());
+        assert_eq!(near.run(&migrate(30_000)), Value::ok());
+        assert!(far.run(&migrate(300)).error().is_some_and(|it| it.contains("IOERR")));
     }
 
     #[test]

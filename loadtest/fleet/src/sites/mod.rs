@@ -156,7 +156,7 @@ impl Writers {
             let [taken, given] = [get(&pair.keys[0])?, get(&pair.keys[1])?];
             let amounts =
                 [taken, given].map(|it| it.map_or(0, |it| it.parse().unwrap_or(i64::MAX)));
-            pair.check(amounts, at_ms, may_have_lost(pair))
+            pair.check(amounts, [at_ms; 2], may_have_lost(pair))
                 .map_err(|it| Rule::Standby.broken(it))?;
         }
         sleep(leases::LIFE);

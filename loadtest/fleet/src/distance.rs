@@ -1,0 +1,54 @@
+//! Puts machines in regions, and sets the delay between these.
+
+use crate::cluster::{Cluster, say};
+use crate::draw::Setup;
+use crate::rules::PATIENCE;
+use codis_testbed::{Host, Network};
+use fastrand::Rng;
+use std::thread::sleep;
+use std::time::Duration;
+
+/// The leader's polls need this long to find that a server is far away.
+const MEASURED_AFTER: Duration = Duration::from_secs(4);
+
+/// The longest delay at which the manual says that slots move.
+const MOVES_DELAY_MAX: Duration = Duration::from_millis(30);
+
+/// Connects a machine in the region that the setup has for it.
+pub(crate) fn host(network: &Network, setup: &Setup) -> Host {
+    let host = network.host();
+    if let Some(regions) = setup.regions {
+        let salt: u64 = host.ip().bytes().map(u64::from).sum();
+        let region = Rng::with_seed(regions.choices ^ salt).u8(..3);
+        host.move_to(region);
+        say(&format!("{} is in region {region}", host.ip()));
+    }
+    host
+}
+
+/// The time that a packet takes between regions.
+pub(crate) fn delay(setup: &Setup) -> Duration {
+    setup.regions.map_or(Duration::ZERO, |regions| regions.delay)
+}
+
+/// How long an operation, or the healing after it, may take. A move has hundreds of round trips.
+pub(crate) fn patience(setup: &Setup) -> Duration {
+    PATIENCE + delay(setup) * 600
+}
+
+/// Moves the regions apart.
+pub(crate) fn begin(cluster: &Cluster, moves_slots: bool) {
+    if let Some(regions) = cluster.setup.regions {
+        cluster.network.set_delay(regions.delay.min(if moves_slots {
+            MOVES_DELAY_MAX
+        } else {
+            Duration::MAX
+        }));
+        sleep(MEASURED_AFTER);
+    }
+}
+
+/// Ends the delay, with which it would take minutes to read all data.
+pub(crate) fn end(cluster: &Cluster) {
+    cluster.network.set_delay(Duration::ZERO);
+}
