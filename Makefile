@@ -90,9 +90,10 @@ bench-write-acks: ## Compare writes per second with and without write_acks; abou
 bench-users: ## Measure how exactly a limit holds, and what a flood costs another user; three minutes
 	@scripts/bench-users.sh
 
-bench-failover: ## Compare failover with Sentinel; two hours, or minutes with ROUNDS=10 or FAULT=killed
+bench-failover: ## Failovers beside Sentinel, and between regions; hours, or less with ROUNDS=10 or FAULT=killed
 	@scripts/bench-cluster.sh failover $(if $(FAULT),--alone --faults $(FAULT)) \
 		$(if $(ROUNDS)$(FAULT),--rounds $(or $(ROUNDS),20))
+	@$(if $(FAULT),:,scripts/bench-cluster.sh distance $(if $(ROUNDS),--rounds $(ROUNDS)))
 
 package: ## Build a Debian package in target/package; see docs/operating/install.md for other ways to install
 	@scripts/package.sh

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make bench-meta` and its relatives: bench-cluster.sh meta|moves|failover|backup|standby|overload
+# `make bench-meta` and its relatives: bench-cluster.sh meta|moves|failover|distance|backup|standby|overload
 # [OPTION...]. The tables are printed and saved in bench/results/.
 # `--help` lists the options of each part.
 set -euo pipefail
@@ -21,6 +21,7 @@ if [ "$part" = moves ]; then
     fi
     set -- --valkey "$VALKEY" "$@"
 fi
+[ "$part" != distance ] || scripts/install.sh ip=iproute2
 [ "$part" != backup ] || scripts/servers.sh install seaweedfs
 cargo build --release --locked --workspace --bins
 bin=$target/release
