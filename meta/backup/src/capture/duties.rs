@@ -3,7 +3,7 @@
 use super::run::Running;
 use super::takeover::take_over;
 use super::{Shared, View, retention};
-use crate::{BackupError, Kind, Series, SeriesName, moment};
+use crate::{BackupError, Kind, Retries, Series, SeriesName, Store, moment};
 use codis_proto::meta::v1 as pb;
 use codis_service::backoff::Backoff;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ async fn make(shared: &Arc<Shared>, url: &str, kind: Kind) -> Result<Made, Faile
             let has_forked = running.run.has_forked.load(Relaxed);
             running.end().await;
             // What stays is deleted after a later backup.
-            let _ = retention::delete(&store, &series).await;
+            let _ = retention::delete(&store.optional(), &series).await;
             let is_of_store =
                 matches!(error, BackupError::Store { .. } | BackupError::Behind { .. });
             if has_forked && is_of_store && kind != Kind::Manual {
@@ -111,8 +111,11 @@ async fn record(shared: &Shared, result: &pb::BackupResult) {
 /// Deletes what the good backup `newest` makes needless.
 async fn prune(shared: &Shared, newest: &pb::BackupResult, keep: Option<Duration>) {
     let pruned = async {
-        let kind = if keep.is_some() { Kind::Scheduled } else { Kind::Manual };
-        let store = shared.claim(&newest.url, kind).await?;
+        let store = match keep {
+            Some(_) => shared.claim(&newest.url, Kind::Scheduled).await?,
+            // The next single backup would wait for it, whatever its store is.
+            None => Store::open(&newest.url, &Retries::default())?.optional(),
+        };
         let running: Vec<_> = shared.runs().iter().map(|run| run.series.clone()).collect();
         let oldest_ms = keep.map_or(0, |it| moment::now().saturating_sub(it.as_millis() as u64));
         retention::prune(&store, &newest.series, &running, oldest_ms).await

@@ -3,7 +3,7 @@
 use super::log::Log;
 use super::stream::Stream;
 use super::takeover::{SEAL_EVERY, Takeover};
-use super::{Shared, cut, track, uploads};
+use super::{Shared, cut, snapshots_max, track, uploads};
 use crate::format::Head;
 use crate::names::SegmentName;
 use crate::{BackupError, Kind, Result, Series, SeriesName, Store, moment};
@@ -15,9 +15,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// A segment is completed after this long in any case.
 const SEGMENT_AGE_MAX: Duration = Duration::from_millis(2500);
@@ -55,6 +55,8 @@ pub(super) struct Run {
     pub(super) stored_number: AtomicU64,
     /// Whether a server has been asked for a snapshot.
     pub(super) has_forked: AtomicBool,
+    /// Limits its own snapshots, also while they do not count among those of all series.
+    snapshots: Semaphore,
     probed: Mutex<Option<Instant>>,
     /// What holds the series up, and since when.
     troubles: Mutex<BTreeMap<u32, (Instant, String)>>,
@@ -105,6 +107,7 @@ impl Running {
             has_segments: Notify::new(),
             packed_bytes: AtomicUsize::new(0),
             has_forked: AtomicBool::new(false),
+            snapshots: Semaphore::new(snapshots_max()),
             probed: Mutex::default(),
             troubles: Mutex::default(),
             stored: watch::Sender::new(stored),
@@ -237,6 +240,26 @@ impl Run {
     pub(super) async fn until_caught_up(&self) {
         while self.unstored_bytes() > UNSTORED_BYTES_MAX / 2 {
             sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits until another snapshot may begin. The result holds that turn until `ended`. If the store
+    /// fails meanwhile, series in other stores need not wait.
+    pub(super) async fn take_turn(
+        &self,
+        mut ended: oneshot::Receiver<()>,
+    ) -> impl Future<Output = ()> {
+        let own = self.snapshots.acquire().await;
+        let of_all = self.shared.snapshots.acquire().await;
+        async move {
+            while !self.is_refused() {
+                if timeout(LOOK_EVERY * 5, &mut ended).await.is_ok() {
+                    return;
+                }
+            }
+            drop(of_all);
+            let _ = ended.await;
+            drop(own);
         }
     }
 

@@ -14,6 +14,7 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 /// The pause after a failure. It doubles with each snapshot that has failed, as those load servers.
@@ -144,8 +145,14 @@ impl TrackKeeper<'_> {
     }
 
     async fn begin(&mut self) -> Result<Infallible> {
+        let (run, (turn, ended)) = (self.run, oneshot::channel());
+        let held = run.take_turn(ended).await;
+        tokio::join!(held, self.begin_in(turn)).1
+    }
+
+    /// Drops `turn` when the snapshot is stored.
+    async fn begin_in(&mut self, turn: oneshot::Sender<()>) -> Result<Infallible> {
         let (run, group, product) = (self.run, self.group, &*self.run.shared.product);
-        let turn = run.shared.snapshots.acquire().await;
         run.admit_snapshot().await?;
         let view = run.shared.view();
         let mut master = ServerConnection::master(product, &view, group).await?;

@@ -123,8 +123,7 @@ async fn note_end(run: &Run, reach: &Reach, former: Option<EndName>) -> Result<(
     put(run, &run.series.file(reach.end), reach.end.to_string().into()).await?;
     run.troubled(OF_STORE, None);
     if let Some(former) = former {
-        // One that stays does no harm.
-        let _ = run.store.delete(&run.series.to_string(), vec![former.to_string()]).await;
+        run.store.discard(&run.series.to_string(), former.to_string()).await;
     }
     let Some(result) = &reach.result else { return Ok(()) };
     if run.series.kind == Kind::Continuous {

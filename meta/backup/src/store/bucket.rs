@@ -1,5 +1,6 @@
 //! A store in S3-compatible storage. The usual `AWS_` variables of the environment configure it.
 
+use super::credentials::{self, Profile};
 use super::parts::Parts;
 use super::requests::Requests;
 use super::{Backend, Listing, Pending, Retries, Sink};
@@ -26,15 +27,6 @@ const TIMEOUT: (ClientConfigKey, &str, &str) = (ClientConfigKey::Timeout, "AWS_T
 const SILENCE: (ClientConfigKey, &str, &str) =
     (ClientConfigKey::ReadTimeout, "AWS_READ_TIMEOUT", "30s");
 
-/// Where credentials may come from. The library would otherwise ask a cloud's metadata service.
-const CREDENTIALS: [Key; 5] = [
-    Key::AccessKeyId,
-    Key::WebIdentityTokenFile,
-    Key::ContainerCredentialsRelativeUri,
-    Key::ContainerCredentialsFullUri,
-    Key::MetadataEndpoint,
-];
-
 #[derive(Debug, Clone)]
 pub(super) struct Bucket {
     pub(super) s3: AmazonS3,
@@ -42,16 +34,6 @@ pub(super) struct Bucket {
     pub(super) writer: AmazonS3,
     pub(super) requests: Arc<Requests>,
     prefix: Path,
-}
-
-/// The settings of a profile in a file of credentials.
-fn profile<'a>(file: &'a str, name: &str) -> impl Iterator<Item = (Key, &'a str)> {
-    let title = format!("[{name}]");
-    let lines = file.lines().map(str::trim).skip_while(move |line| *line != title).skip(1);
-    lines.take_while(|line| !line.starts_with('[')).filter_map(|line| {
-        let (key, value) = line.split_once('=')?;
-        Some((key.trim().parse().ok()?, value.trim()))
-    })
 }
 
 fn with_default(
@@ -71,21 +53,8 @@ impl Bucket {
         let retry = RetryConfig { max_retries: 0, ..Default::default() };
         let mut builder = AmazonS3Builder::from_env().with_bucket_name(name).with_retry(retry);
         builder = with_default(builder, TIMEOUT);
-        if let (None, Ok(path)) = (
-            builder.get_config_value(&Key::AccessKeyId),
-            std::env::var("AWS_SHARED_CREDENTIALS_FILE"),
-        ) {
-            let file = std::fs::read_to_string(&path)
-                .map_err(|error| format!("cannot read the credentials in {path}: {error}"))?;
-            let name = std::env::var("AWS_PROFILE").unwrap_or_else(|_| "default".to_owned());
-            builder = profile(&file, &name).fold(builder, |it, (key, to)| it.with_config(key, to));
-        }
-        if CREDENTIALS.iter().all(|key| builder.get_config_value(key).is_none()) {
-            return Err("there are no credentials: set AWS_ACCESS_KEY_ID and \
-                        AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE, for the members and \
-                        for codis-admin"
-                .to_owned());
-        }
+        builder = credentials::complete(builder, Profile::of_environment())
+            .map_err(|it| it.to_string())?;
         let endpoints = [Key::Endpoint, Key::S3Endpoint].map(|key| builder.get_config_value(&key));
         if endpoints.iter().flatten().any(|endpoint| endpoint.starts_with("http://")) {
             builder = builder.with_allow_http(true);
@@ -195,23 +164,15 @@ impl Backend for Bucket {
         })
     }
 
+    fn without_retries(&self) -> Arc<dyn Backend> {
+        Arc::new(Self { requests: Arc::new(Requests::once()), ..self.clone() })
+    }
+
     fn free_bytes(&self) -> Pending<'_, Option<u64>> {
         Box::pin(async { Ok(None) })
     }
 
     fn writes_max(&self) -> usize {
         WRITES_MAX
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_named_profile_of_a_file_counts() {
-        let file = "[a]\naws_access_key_id=1\n[b]\n# note\n aws_access_key_id = 2=\n[c]\nregion=x";
-        assert_eq!(profile(file, "b").collect::<Vec<_>>(), [(Key::AccessKeyId, "2=")]);
-        assert_eq!(profile(file, "d").count(), 0);
     }
 }

@@ -7,6 +7,7 @@ use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tempfile::NamedTempFile;
 
 /// How much is read at once.
@@ -150,6 +151,10 @@ impl Backend for Folder {
                 removed => unless_missing(removed).map(drop),
             }
         })
+    }
+
+    fn without_retries(&self) -> Arc<dyn Backend> {
+        Arc::new(Self(self.0.clone()))
     }
 
     fn free_bytes(&self) -> Pending<'_, Option<u64>> {

@@ -3,6 +3,8 @@
 
 #[cfg(feature = "s3")]
 mod bucket;
+#[cfg(feature = "s3")]
+mod credentials;
 mod folder;
 #[cfg(feature = "s3")]
 mod parts;
@@ -19,6 +21,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 type Pending<'a, T> = BoxFuture<'a, io::Result<T>>;
 
@@ -65,6 +68,7 @@ trait Backend: Debug + Send + Sync {
     fn begin<'a>(&'a self, name: &'a str) -> Pending<'a, Box<dyn Sink>>;
     /// Deletes files of a folder in this order, and then the folder if it is empty.
     fn delete<'a>(&'a self, folder: &'a str, files: Vec<String>) -> Pending<'a, ()>;
+    fn without_retries(&self) -> Arc<dyn Backend>;
     /// `None` if it does not tell.
     fn free_bytes(&self) -> Pending<'_, Option<u64>>;
     /// How many files should be written at a time.
@@ -116,6 +120,17 @@ impl Store {
             }
         };
         Ok(Self { url: url.into(), backend })
+    }
+
+    /// The same store, for work that backups can do without. Its requests are not repeated, and
+    /// their errors are not shown as those of the store.
+    pub(crate) fn optional(&self) -> Self {
+        Self { url: Arc::clone(&self.url), backend: self.backend.without_retries() }
+    }
+
+    /// Tries to delete a file that does no harm if it stays. Backups need no right to delete.
+    pub(crate) async fn discard(&self, folder: &str, file: String) {
+        let _ = timeout(Retries::BRIEF, self.optional().delete(folder, vec![file])).await;
     }
 
     /// The URL of a file, or of the store for an empty name.
@@ -181,8 +196,7 @@ impl Store {
     pub(crate) async fn probe(&self) -> Result<()> {
         let written = self.backend.put(PROBE_FILE, vec![0; PROBE_BYTES].into(), false).await;
         written.map_err(|why| failed("write", self.url(""), why))?;
-        // Backups need no right to delete.
-        let _ = self.delete("", vec![PROBE_FILE.to_owned()]).await;
+        self.discard("", PROBE_FILE.to_owned()).await;
         Ok(())
     }
 

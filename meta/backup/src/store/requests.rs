@@ -25,6 +25,9 @@ const WRITE_BYTES_PER_SECOND: usize = 256 << 10;
 /// The codes of HTTP that ask for another attempt.
 const PASSING: [u16; 6] = [408, 429, 500, 502, 503, 504];
 
+/// The same for the errors that a reply to DeleteObjects has for single keys.
+const PASSING_DELETES: [&str; 3] = ["InternalError", "ServiceUnavailable", "SlowDown"];
+
 #[derive(Debug)]
 pub(super) struct Requests {
     retries: Retries,
@@ -55,16 +58,25 @@ fn status(error: &str) -> Option<u16> {
     error.split_once("status code: ")?.1.get(..3)?.parse().ok()
 }
 
+/// Whether the store has refused to delete a key. It does so in a reply with the code 200.
+fn is_refused_delete(error: &str) -> bool {
+    let code = error.split_once("DeleteObjects request failed for key").map(|(_, rest)| rest);
+    code.is_some_and(|it| {
+        !PASSING_DELETES.iter().any(|code| it.contains(&format!("(code: {code})")))
+    })
+}
+
 impl Failures<'_> {
     /// Waits for the next attempt, or returns the error if there is none.
     pub(super) async fn add(&mut self, error: object_store::Error) -> io::Result<()> {
         let (Requests { retries, has_answered, .. }, text) = (self.requests, described(&error));
         let status = status(&text);
         let may_pass = matches!(error, object_store::Error::Generic { .. })
+            && !is_refused_delete(&text)
             && (status.is_none_or(|code| PASSING.contains(&code))
                 || text.contains("<Code>RequestTimeout<"));
         let is_known = has_answered.fetch_or(status.is_some(), Relaxed) || status.is_some();
-        let limit = if is_known { retries.limit } else { Retries::BRIEF };
+        let limit = if is_known { retries.limit } else { retries.limit.min(Retries::BRIEF) };
         let left = limit.saturating_sub(self.since.get_or_insert_with(Instant::now).elapsed());
         if !may_pass || left.is_zero() {
             let is_missing = matches!(error, object_store::Error::NotFound { .. })
@@ -89,6 +101,11 @@ impl Drop for Failures<'_> {
 impl Requests {
     pub(super) fn new(retries: Retries) -> Self {
         Self { retries, has_answered: false.into(), repeats: Semaphore::new(REPEATS_MAX) }
+    }
+
+    /// Makes one attempt at each.
+    pub(super) fn once() -> Self {
+        Self::new(Retries { limit: Duration::ZERO, ..Retries::default() })
     }
 
     pub(super) fn failures(&self) -> Failures<'_> {
@@ -151,6 +168,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn an_optional_request_is_not_repeated() {
+        let began = Instant::now();
+        let error = || object_store::Error::Generic { store: "S3", source: "refused".into() };
+        assert!(Requests::once().run(async || Err::<(), _>(error())).await.is_err());
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn only_a_store_that_is_known_to_exist_is_waited_for_and_only_if_its_error_may_pass() {
         let requests = Requests::new(Retries::default());
         for (text, seconds) in [
@@ -158,6 +183,8 @@ mod tests {
             ("non-2xx status code: 503 Service Unavailable", 600),
             ("connection refused", 600),
             ("non-2xx status code: 403 Forbidden", 0),
+            ("DeleteObjects request failed for key a: no (code: AccessDenied)", 0),
+            ("DeleteObjects request failed for key a: later (code: SlowDown)", 600),
         ] {
             let began = Instant::now();
             let error = || object_store::Error::Generic { store: "S3", source: text.into() };

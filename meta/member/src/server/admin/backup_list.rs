@@ -1,6 +1,7 @@
 //! The times that a store can restore, for the page.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use codis_backup::format::Flush;
@@ -20,9 +21,12 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 /// A list is reused for this many times as long as it took, so that viewers cost the store less.
 const REUSE_FACTOR: u32 = 2;
 
-/// The last result for each store, and until when it is reused.
+/// The last result for each store, and until when it is reused. Viewers of a store wait for each
+/// other, but not for those of another.
 #[derive(Default)]
-pub(in crate::server) struct Lists(Mutex<BTreeMap<String, (Instant, Listed)>>);
+pub(in crate::server) struct Lists(parking_lot::Mutex<BTreeMap<String, Arc<Mutex<Last>>>>);
+
+type Last = Option<(Instant, Listed)>;
 
 type Listed = codis_backup::Result<api::BackupList>;
 
@@ -34,20 +38,25 @@ pub(super) async fn list(
     let known = serving.node.read(|state| state.data().backups.clone()).await?.unwrap_or_default();
     let results = [known.last_good, known.last_scheduled, known.last_ordered].into_iter().flatten();
     // Viewers must not be able to make the leader read any folder or bucket.
-    if !results.map(|it| it.url).chain(known.schedule.map(|it| it.url)).any(|it| it == url) {
+    let urls = Vec::from_iter(results.map(|it| it.url).chain(known.schedule.map(|it| it.url)));
+    if !urls.contains(&url) {
         let why = "this is not the store of the schedule, or of a recent backup: use `codis-admin \
                    backup list`";
         return Err(not_fit(serving, why.to_owned()));
     }
-    let mut lists = serving.backups.lists.0.lock().await;
-    lists.retain(|_, (until, _)| Instant::now() < *until);
-    let listed = match lists.get(&url) {
+    let last = {
+        let mut lists = serving.backups.lists.0.lock();
+        lists.retain(|url, _| urls.contains(url));
+        Arc::clone(lists.entry(url.clone()).or_default())
+    };
+    let mut last = last.lock().await;
+    let listed = match last.as_ref().filter(|(until, _)| Instant::now() < *until) {
         Some((_, listed)) => listed.clone(),
         None => {
             let began = Instant::now();
             let late = |_| Err(format!("{url} takes too long to list").into());
             let listed = timeout(LIST_TIMEOUT, read(&url)).await.unwrap_or_else(late);
-            lists.insert(url, (Instant::now() + began.elapsed() * REUSE_FACTOR, listed.clone()));
+            *last = Some((Instant::now() + began.elapsed() * REUSE_FACTOR, listed.clone()));
             listed
         }
     };
