@@ -125,6 +125,19 @@ fn a_request_that_wrote_nothing_does_not_wait() {
 }
 
 #[test]
+fn a_distant_master_gets_the_longest_round_at_once() {
+    let mut rig = rig();
+    let shared = rig.backend("a:1", 0);
+    rig.writes(shared);
+    let waiter = rig.waiter();
+    assert_eq!(rig.words(waiter), ASKED);
+    rig.engine.set_now(250_000);
+    rig.says(waiter, "+OK\r\n:0\r\n");
+    rig.turn();
+    assert_eq!(rig.words(waiter), "*3 $4 WAIT $1 1 $3 400 ");
+}
+
+#[test]
 fn a_write_that_replicas_do_not_confirm_in_time_is_an_error_that_says_where_it_is() {
     let mut rig = rig();
     let shared = rig.backend("a:1", 0);

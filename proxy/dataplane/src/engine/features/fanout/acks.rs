@@ -465,7 +465,10 @@ impl FanOuts {
         let online = online_replicas(core, &line.address);
         let line = &mut self.lines[index as usize];
         if acks.as_ref().is_ok_and(|acks| acks.replicas < line.wanted) && line.wanted <= online {
-            line.doubled = (line.doubled + 1).min(DOUBLED_MAX);
+            // Each further round would cost another round trip to a distant master.
+            let is_distant = core.now_us > line.until_us + ROUND_MS * 1000;
+            line.doubled =
+                if is_distant { DOUBLED_MAX } else { (line.doubled + 1).min(DOUBLED_MAX) };
         }
     }
 
