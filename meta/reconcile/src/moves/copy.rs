@@ -14,6 +14,7 @@ mod batch;
 mod begin;
 mod bulk;
 mod eviction;
+mod field_times;
 mod flushes;
 mod lane;
 mod notifications;

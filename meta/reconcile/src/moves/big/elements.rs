@@ -302,7 +302,7 @@ impl Elements {
     }
 }
 
-/// Requests the times at which fields expire. They are copied as they are, as by DUMP.
+/// Requests the times at which fields expire. They are deadlines, as in DUMP.
 fn field_times(key: &[u8], fields: &[Vec<u8>]) -> Request {
     let mut ask = vec![b"HPEXPIRETIME".to_vec(), key.to_vec(), b"FIELDS".to_vec()];
     ask.push(fields.len().to_string().into_bytes());

@@ -18,6 +18,7 @@ use super::super::trouble::Trouble;
 use super::STEP_MAX;
 use super::batch::Batch;
 use super::eviction::{Counters, Pieces};
+use super::field_times::Skew;
 use super::pace::Window;
 use codis_client::{Connection, Request, Value, request};
 
@@ -53,6 +54,7 @@ pub(super) struct Lane<'p, C> {
     /// The target has saved the bulk of the copies.
     pub(super) is_saved: bool,
     pub(super) window: Window,
+    pub(super) skew: Skew,
     /// Keys from a snapshot, to send next.
     pub(super) batches: Vec<Batch>,
     /// The batches whose answers have not been read, oldest first, each with when it was sent. All
@@ -95,6 +97,7 @@ impl<'p, C: Connection> Lane<'p, C> {
             _file: file,
             is_saved: false,
             window: Window::default(),
+            skew: Skew::default(),
             batches: Vec::new(),
             sent: VecDeque::new(),
             ahead: 1,

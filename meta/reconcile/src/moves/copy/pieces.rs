@@ -276,7 +276,12 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         let group = self.destinations.of_named(named);
         if let Some(lane) = self.lanes.get_mut(&group) {
             lane.foreign_counts.add(named.0, i64::from(is_new));
-            writes.into_iter().for_each(|write| lane.add_piece(named, write));
+            // Pieces have no value that could be unreadable.
+            let skew = lane.skew;
+            writes
+                .into_iter()
+                .filter_map(|it| skew.apply(it))
+                .for_each(|it| lane.add_piece(named, it));
         }
     }
 

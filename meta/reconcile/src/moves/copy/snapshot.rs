@@ -104,6 +104,8 @@ pub(super) struct Snapshot<C> {
     skipped: BTreeSet<u32>,
     /// The source's time in ms, and when it was read.
     clock: (i64, Duration),
+    /// The targets to which the deadlines of fields can go as they are.
+    pub(super) same_clocks: BTreeSet<u32>,
     /// Whether parts list the keys that expire.
     pub(super) lists_expiries: bool,
     open: Option<Open>,
@@ -136,6 +138,7 @@ impl<C: Connection> Snapshot<C> {
             written: Written::default(),
             skipped: BTreeSet::new(),
             clock,
+            same_clocks: BTreeSet::new(),
             lists_expiries: false,
             open: None,
             buffers: Buffers::default(),
@@ -194,6 +197,11 @@ impl<C: Connection> Snapshot<C> {
                         let group = destinations.of(database, key.name);
                         self.open = (group != 0 && !self.skipped.contains(&database))
                             .then(|| Open::new(&key, group, self.is_of_replica, age_s));
+                        if let Some(open) =
+                            self.open.as_mut().filter(|_| key.kind.has_field_times())
+                        {
+                            open.is_skipped |= !self.same_clocks.contains(&group);
+                        }
                         let Buffers { key: name, value, .. } = &mut self.buffers;
                         name.clear();
                         name.extend_from_slice(key.name);

@@ -76,6 +76,10 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             requests.push((database, request(&["TIME"])));
         }
         let ends = self.left_out || self.snapshot.is_none();
+        if let Some(snapshot) = &mut self.snapshot {
+            let even = self.lanes.iter().filter(|(_, lane)| lane.skew.is_zero());
+            snapshot.same_clocks.extend(even.map(|(group, _)| *group));
+        }
         let writes =
             join_all(self.lanes.iter_mut().map(|(group, lane)| lane.send(began, *group, ends)));
         let part = self.snapshot.as_mut();
@@ -264,6 +268,10 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             let again = self.large.remove(named).is_some() || *again;
             let group = self.destinations.of(*database, key);
             if let Some(lane) = self.lanes.get_mut(&group) {
+                let unreadable =
+                    || self.source.refused("DUMP", "the times of its fields cannot be read");
+                let write =
+                    write.map(|it| lane.skew.apply(it).ok_or_else(unreadable)).transpose()?;
                 let old = again.then(|| vec![b"UNLINK".to_vec(), key.clone()]);
                 let usage = usage.filter(|_| lane.link.abilities.restores_usage);
                 let write = write.map(|mut restore| {

@@ -16,6 +16,7 @@ use super::super::trouble::Trouble;
 use super::super::{Member, Servers};
 use super::Copying;
 use super::eviction::Counters;
+use super::field_times::Skew;
 use super::lane::{Lane, no_room};
 
 impl<'p, M: Member, S: Servers, N: Net> Copying<'p, '_, M, S, N> {
@@ -26,7 +27,11 @@ impl<'p, M: Member, S: Servers, N: Net> Copying<'p, '_, M, S, N> {
             let Some(place) = place.filter(|_| !self.lanes.contains_key(&group)) else { continue };
             let file = self.mover.files.take()?;
             match self.open_lane(place, file).await {
-                Ok(lane) => drop(self.lanes.insert(group, lane)),
+                Ok(mut lane) => {
+                    lane.skew =
+                        Skew::measure(self.mover.net, &mut self.source, &mut lane.link).await?;
+                    self.lanes.insert(group, lane);
+                }
                 Err(trouble @ (Trouble::Lost(_) | Trouble::Stale)) => return Err(trouble),
                 Err(trouble) => self.block(group, trouble),
             }
