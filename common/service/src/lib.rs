@@ -5,6 +5,7 @@
 
 pub mod address;
 pub mod backoff;
+pub mod clock;
 #[cfg(feature = "http")]
 pub mod compat;
 pub mod config;

@@ -1,7 +1,7 @@
 //! The series in a store, and the times that they can restore.
 
 use crate::format::{Flush, Head, MARK_AGE_MS_MAX, Mark, OWNER_FILE, Owner, Segment};
-use crate::names::{SegmentName, SeriesName};
+use crate::names::{SegmentName, SeriesName, Timeline};
 use crate::{BackupError, Kind, Layout, Result, Series, Store, moment};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 
@@ -131,10 +131,11 @@ impl Catalogue {
     }
 
     /// Fails if a series is damaged, and has or may have had a later moment than this.
-    async fn check_newer(&self, store: &Store, series: &Series, older_ms: u64) -> Result<()> {
+    async fn check_newer(&self, store: &Store, series: &Series, older: SegmentName) -> Result<()> {
+        let older_ms = older.last_ms;
         let is_newer = match series.last_ms {
             0 => series.name > SeriesName::new(older_ms, Kind::Continuous),
-            last_ms => last_ms > older_ms,
+            last_ms => (Timeline::of(series.writer), last_ms) > (older.timeline(), older_ms),
         };
         let is_cut =
             series.missing.is_some() && series.ranges().last().is_some_and(|it| it.1 == older_ms);
@@ -163,28 +164,37 @@ impl Catalogue {
         let limit = at.unwrap_or(u64::MAX);
         let chosen =
             self.series.iter().filter(|it| only.is_none_or(|to| it.name.to_string() == to));
-        let segments =
-            chosen.clone().flat_map(|it| it.log.iter().map(move |segment| (it, *segment)));
-        let (before, after): (Vec<_>, Vec<_>) = segments
-            .filter(|(_, segment)| segment.has_marks())
-            .partition(|(_, segment)| segment.first_ms <= limit);
-        let found = before.into_iter().max_by_key(|(_, segment)| segment.last_ms.min(limit));
-        let is_near = |segment: &SegmentName| {
-            at.is_none_or(|at| at.saturating_sub(segment.last_ms) < MARK_AGE_MS_MAX)
-        };
-        let Some((series, name)) = found.filter(|(_, segment)| is_near(segment)) else {
-            let earlier = found.map(|(_, segment)| segment.last_ms);
-            let later = after.iter().map(|(_, segment)| segment.first_ms).min();
-            return Err(no_point(store, at, [earlier, later]));
-        };
+        let (series, name) = find(chosen.clone(), at).map_err(|near| no_point(store, at, near))?;
         for other in chosen.filter(|_| at.is_none()) {
-            self.check_newer(store, other, name.last_ms).await?;
+            self.check_newer(store, other, name).await?;
         }
         let mut head = Segment::read(store, &series.name, name).await?.head;
         let mark = std::mem::take(&mut head.marks).into_iter().rfind(|it| it.unix_ms <= limit);
         let mark = mark.ok_or_else(|| store.damaged(&series.name.file(name), "lacks its marks"))?;
         Ok(Point { series, number: name.number, head, mark })
     }
+}
+
+/// The segment with the last mark that is not after `at`, or with the newest of all. If a time has
+/// passed twice, the later timeline counts. The error has the nearest times before and after `at`.
+fn find<'a>(
+    all: impl Iterator<Item = &'a Series>,
+    at: Option<u64>,
+) -> std::result::Result<(&'a Series, SegmentName), [Option<u64>; 2]> {
+    let Some(at) = at else {
+        let lasts = all.filter_map(|series| Some((series, series.last_marked()?)));
+        return lasts.max_by_key(|(_, it)| (it.timeline(), it.last_ms)).ok_or([None; 2]);
+    };
+    let segments = all.flat_map(|it| it.log.iter().map(move |segment| (it, *segment)));
+    let (before, after): (Vec<_>, Vec<_>) =
+        segments.filter(|(_, it)| it.has_marks()).partition(|(_, it)| it.first_ms <= at);
+    let near = before.iter().filter(|(_, it)| at.saturating_sub(it.last_ms) < MARK_AGE_MS_MAX);
+    near.max_by_key(|(_, it)| (it.timeline(), it.last_ms.min(at))).copied().ok_or_else(|| {
+        [
+            before.iter().map(|(_, it)| it.last_ms).max(),
+            after.iter().map(|(_, it)| it.first_ms).min(),
+        ]
+    })
 }
 
 fn no_point(store: &Store, at: Option<u64>, nearest: [Option<u64>; 2]) -> BackupError {
@@ -199,4 +209,40 @@ fn no_point(store: &Store, at: Option<u64>, nearest: [Option<u64>; 2]) -> Backup
         ),
         _ => format!("{url} has no such complete backup: see `codis-admin backup list`"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A series whose segments have one mark each, by their terms and seconds.
+    fn series(marks: &[(u64, u64)]) -> Series {
+        let writer = |place: usize| Timeline::new(marks[place].0, 0).first_writer();
+        let file = |(place, (_, second)): (usize, &(u64, u64))| {
+            let (number, previous, ms) = (place + 1, writer(place.max(1) - 1), second * 1000);
+            (format!("log-{number:010}-{}-{previous}-{ms}-{ms}.zst", writer(place)), 1)
+        };
+        let name = SeriesName::new(marks[0].1 * 1000, Kind::Continuous);
+        Series::of(name, marks.iter().enumerate().map(file).collect())
+    }
+
+    #[test]
+    fn the_newest_moment_is_that_of_the_last_timeline_whatever_its_time() {
+        let all = [
+            series(&[(1, 10), (2, 3611), (3, 12), (3, 13)]),
+            series(&[(2, 3612)]),
+            series(&[(1, 12)]),
+        ];
+        let found = |at: Option<u64>| {
+            let found = find(all.iter(), at.map(|second| second * 1000));
+            found.map(|(_, segment)| (segment.number, segment.last_ms / 1000))
+        };
+        assert_eq!(
+            [None, Some(12), Some(3611)].map(found),
+            [Ok((4, 13)), Ok((3, 12)), Ok((2, 3611))]
+        );
+        assert_eq!(found(Some(100)), Err([Some(13_000), Some(3_611_000)]));
+        assert_eq!(all[0].ranges(), [(10_000, 10_000), (3_611_000, 3_611_000), (12_000, 13_000)]);
+        assert!(all[1].began_before(&series(&[(3, 20)])) && !all[1].began_before(&all[2]));
+    }
 }

@@ -31,6 +31,9 @@ pub enum BackupError {
         /// What is wrong with it.
         what: String,
     },
+    /// The log needs a new timeline.
+    #[error("the clock was set back meanwhile, so the moment would have a wrong order: try again")]
+    ClockSetBack,
     /// More writes wait for a store than the leader keeps.
     #[error("cannot keep all writes in {url}: it is slower than they are")]
     Behind {

@@ -118,6 +118,9 @@ pub(crate) struct Head {
     pub(crate) marks: Vec<Mark>,
     /// The time of the last mark of the series so far; 0 if there is none.
     pub(crate) marked_ms: u64,
+    /// When this process has made that mark, if it has.
+    #[serde(skip)]
+    pub(crate) marked_at: Option<tokio::time::Instant>,
 }
 
 /// The writes of one group, up to the end of a segment.

@@ -28,7 +28,7 @@ impl Kind {
     }
 }
 
-/// The folder of a series: `20270105T140327.123Z-manual`. Later ones sort later.
+/// The folder of a series: `20270105T140327.123Z-manual`. They sort by their times.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeriesName {
     text: String,
@@ -69,6 +69,43 @@ pub(crate) fn snapshot(group: u32, unix_ms: u64) -> String {
     format!("group-{group}-{unix_ms}.rdb.zst")
 }
 
+/// A stretch in which the times of marks only rise. Each term of a leader begins one, and so does a
+/// clock that is set back. Of two marks, the one in the later timeline is newer, whatever their times
+/// are. Writers before cluster version 6 all have the first timeline.
+///
+/// The number of a writer has a set bit, the term, how often the clock was set back in it, and a
+/// count of the writers in that timeline.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Timeline(u64);
+
+impl Timeline {
+    const MARK: u64 = 1 << 63;
+    const STEP_BITS: u32 = 11;
+    const WRITER_BITS: u32 = 10;
+
+    pub(crate) fn new(term: u64, steps_back: u64) -> Self {
+        let term = term.min((Self::MARK >> (Self::STEP_BITS + Self::WRITER_BITS)) - 2);
+        let steps_back = steps_back.min((1 << Self::STEP_BITS) - 1);
+        Self(Self::MARK | (term << Self::STEP_BITS | steps_back) << Self::WRITER_BITS)
+    }
+
+    pub(crate) fn of(writer: u64) -> Self {
+        Self(if writer & Self::MARK == 0 {
+            0
+        } else {
+            writer >> Self::WRITER_BITS << Self::WRITER_BITS
+        })
+    }
+
+    pub(crate) fn term(self) -> u64 {
+        (self.0 & !Self::MARK) >> (Self::STEP_BITS + Self::WRITER_BITS)
+    }
+
+    pub(crate) fn first_writer(self) -> u64 {
+        self.0
+    }
+}
+
 /// A file of the log: `log-NUMBER-WRITER-PREVIOUS-FIRST-LAST[-flush].zst`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentName {
@@ -93,6 +130,10 @@ impl SegmentName {
             numbers.collect::<Option<Vec<u64>>>()?.try_into().ok()?;
         let parsed = Self { number, writer, previous, first_ms, last_ms, has_flush };
         (number > 0 && parsed.to_string() == name).then_some(parsed)
+    }
+
+    pub(crate) fn timeline(&self) -> Timeline {
+        Timeline::of(self.writer)
     }
 
     pub(crate) fn has_marks(&self) -> bool {
@@ -174,6 +215,16 @@ mod tests {
         }
         assert!(SegmentName::parse("log-0000000002-7-5-10-20-flush.zst").is_some());
         assert_eq!(SegmentName::parse("log-2-7-5-10-20.zst"), None);
+    }
+
+    #[test]
+    fn timelines_are_in_the_order_of_terms_and_after_all_writers_of_older_releases() {
+        let writers =
+            [(1, 0), (1, 1), (1, u64::MAX), (2, 0), (1_799_157_807_020, 0), (u64::MAX, 0)]
+                .map(|(term, steps)| Timeline::new(term, steps).first_writer() + 1);
+        let all = [&[1_799_157_807_020][..], &writers].concat().into_iter().map(Timeline::of);
+        assert!(all.is_sorted_by(|one, next| one < next));
+        assert_eq!(Timeline::of(writers[0] + 1000), Timeline::new(1, 0));
     }
 
     #[test]

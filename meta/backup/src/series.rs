@@ -1,8 +1,9 @@
 //! One series in a store, as the list of its files shows it.
 
 use crate::format::{Flush, Head, MARK_AGE_MS_MAX, Segment};
-use crate::names::{self, EndName, SegmentName, SeriesName};
+use crate::names::{self, EndName, SegmentName, SeriesName, Timeline};
 use crate::{Result, Store, moment};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// What the names of its files say about a series.
@@ -41,7 +42,7 @@ impl Series {
         Ok(Self::of(first.name, files))
     }
 
-    fn of(name: SeriesName, files: BTreeMap<String, u64>) -> Self {
+    pub(crate) fn of(name: SeriesName, files: BTreeMap<String, u64>) -> Self {
         let bytes = files.values().sum();
         let (mut segments, mut others) = (Vec::new(), BTreeMap::new());
         for (file, size) in files {
@@ -74,13 +75,33 @@ impl Series {
         Ok(names)
     }
 
+    /// The timeline in which it began, if it has a log.
+    pub(crate) fn first_timeline(&self) -> Option<Timeline> {
+        self.log.first().map(SegmentName::timeline)
+    }
+
+    /// Whether it began before another one. Times decide only within a timeline.
+    pub(crate) fn began_before(&self, other: &Self) -> bool {
+        let timelines = self.first_timeline().zip(other.first_timeline());
+        let by_timeline = timelines.map_or(Ordering::Equal, |(own, other)| own.cmp(&other));
+        by_timeline.then(self.name.cmp(&other.name)).is_lt()
+    }
+
+    /// The segment with its newest mark.
+    pub(crate) fn last_marked(&self) -> Option<SegmentName> {
+        self.log.iter().copied().rfind(SegmentName::has_marks)
+    }
+
     /// The first and the last mark of each time without a gap, in milliseconds since 1970.
     #[must_use]
     pub fn ranges(&self) -> Vec<(u64, u64)> {
         let mut ranges: Vec<(u64, u64)> = Vec::new();
         for segment in self.log.iter().filter(|segment| segment.has_marks()) {
             match ranges.last_mut() {
-                Some((_, last)) if segment.first_ms.saturating_sub(*last) <= MARK_AGE_MS_MAX => {
+                Some((_, last))
+                    if (*last..=last.saturating_add(MARK_AGE_MS_MAX))
+                        .contains(&segment.first_ms) =>
+                {
                     *last = segment.last_ms;
                 }
                 _ => ranges.push((segment.first_ms, segment.last_ms)),
@@ -142,8 +163,8 @@ impl Series {
             };
             return Err(store.damaged(&self.name.to_string(), what));
         }
-        let Some(last) = self.log.iter().rfind(|name| name.has_marks()) else { return Ok(()) };
-        self.check_snapshots(store, &Segment::read(store, &self.name, *last).await?.head)
+        let Some(last) = self.last_marked() else { return Ok(()) };
+        self.check_snapshots(store, &Segment::read(store, &self.name, last).await?.head)
     }
 
     /// The same for a series that was completed, and so must have a moment.

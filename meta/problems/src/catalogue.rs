@@ -1034,6 +1034,11 @@ table! { (Severity, Effect, Remedy);
          too old: at least {count} of {total}"
         "{url} 中的备份将只保留 {keep}。其中的 {total} 个定时备份里有 {count} 个已经超期，\
          会在下一次备份之后被删除";
+    BackupScheduleRestored { url, keep } Note None ListBackups
+        "no backup in {url} expires, because its schedule was restored with --keep {keep}, which may be outdated: \
+         confirm it with `codis-admin backup schedule`"
+        "{url} 中的备份不会过期，因为其计划是从拓扑备份恢复的，其中的 --keep {keep} 可能已过时：\
+         请用 `codis-admin backup schedule` 确认";
     BackupFolderOfLeader { url } Note None None
         "whichever member is the leader writes to {url} on its own machine: mount the same file system there on \
          all members"
@@ -1220,6 +1225,10 @@ table! { (Severity, Effect, Remedy);
     CertificateExpires { setting, holders, time } Risk None None
         "the certificate in {setting} of {holders} expires at {time}: renew its file, which is then read again"
         "{holders} 的 {setting} 中的证书将于 {time} 过期：请更新其文件，文件随后会被重新读取";
+    ClockOff { addresses, seconds } Risk DataLoss None
+        "the clock of {addresses} is off by {seconds} s: synchronise it. A server whose clock is ahead expires keys \
+         early as the master"
+        "{addresses} 的时钟偏差为 {seconds} 秒：请同步该时钟。时钟偏快的服务器成为主节点后会让键提前过期";
     CertificateExpired { setting, holders, time } Risk Errors None
         "the certificate in {setting} of {holders} has expired at {time}: renew its file, which is then read again"
         "{holders} 的 {setting} 中的证书已于 {time} 过期：请更新其文件，文件随后会被重新读取";

@@ -147,6 +147,10 @@ table! { ();
          or run `codis-admin risk acknowledge --code ReplicasTooSmall --gid {group}`"
         "{server} 的数据量超过了其 maxmemory，成为主节点后会淘汰键或拒绝写入：请调高该值，\
          或运行 `codis-admin risk acknowledge --code ReplicasTooSmall --gid {group}`";
+    SuccessorClockAhead { server, master, seconds }
+        "the clock of {server} is {seconds} s ahead of that of {master}, so as the master it would expire keys early: \
+         synchronise the clocks"
+        "{server} 的时钟比 {master} 快 {seconds} 秒，成为主节点后会让键提前过期：请同步时钟";
     CatchingUp { server } "{server} is catching up" "{server} 正在追赶";
     Behind { server, master, bytes }
         "{server} has not caught up with {master}: it was {bytes} bytes behind when last asked"

@@ -73,7 +73,8 @@ pub(super) fn schedule(
     })?;
     let backups = data.backups.get_or_insert_default();
     backups.last_scheduled.take_if(|last| last.url != change.url);
-    backups.schedule = Some(pb::BackupSchedule { since_unix_ms: now, ..change.clone() });
+    backups.schedule =
+        Some(pb::BackupSchedule { since_unix_ms: now, is_restored: false, ..change.clone() });
     Ok(())
 }
 
@@ -102,7 +103,9 @@ pub(super) fn ended(data: &mut pb::State, change: &pb::BackupResult) -> Result<(
     } else {
         return Ok(());
     }
-    if is_good && backups.last_good.as_ref().is_none_or(|last| last.unix_ms <= result.unix_ms) {
+    let is_last =
+        |last: &pb::BackupResult| data.version >= version::V6 || last.unix_ms <= result.unix_ms;
+    if is_good && backups.last_good.as_ref().is_none_or(is_last) {
         backups.last_good = Some(result);
     }
     Ok(())

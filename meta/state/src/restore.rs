@@ -152,6 +152,9 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
             (group.failover_epoch, group.stranded) = (epoch, false);
         }
     }
+    if let Some(schedule) = restored.backups.as_mut().and_then(|it| it.schedule.as_mut()) {
+        schedule.is_restored = restored.version >= version::V6;
+    }
     let parked = restored.groups.values_mut().filter(|group| promotion::parks(group));
     parked.for_each(|group| abort(group, now, restored.hours));
     for server in restored.groups.values_mut().flat_map(|group| &mut group.servers) {

@@ -302,6 +302,9 @@ pub struct Stats {
     /// Those that it uses for new connections.
     #[prost(message, repeated, tag = "46")]
     pub certificates: ::prost::alloc::vec::Vec<Certificate>,
+    /// The time of its machine's clock. 0 before release 0.6.
+    #[prost(uint64, tag = "47")]
+    pub clock_unix_ms: u64,
 }
 /// What the clients of a user have done.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

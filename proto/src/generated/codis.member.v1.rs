@@ -40,6 +40,9 @@ pub struct HelloReply {
     /// Those that it uses for new connections. Since release 0.6.
     #[prost(message, repeated, tag = "10")]
     pub certificates: ::prost::alloc::vec::Vec<super::super::link::v1::Certificate>,
+    /// The time of its machine's clock. 0 before release 0.6.
+    #[prost(uint64, tag = "11")]
+    pub clock_unix_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Packet {

@@ -203,7 +203,7 @@ impl Session {
                     every_s,
                     keep_s,
                     continuous,
-                    since_unix_ms: 0,
+                    ..Default::default()
                 });
                 if let Some(new) = &schedule {
                     self.confirm_retention(new, keep, consent).await?;

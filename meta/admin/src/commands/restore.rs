@@ -137,7 +137,13 @@ impl Moment {
             url.trim_end_matches('/') == self.source.from.trim_end_matches('/')
                 || known.iter().any(is_listed)
         };
-        let newer = known.iter().filter(|it| it.unix_ms > found_ms);
+        // A moment that the store has is not newer than the one found, whatever its time is.
+        let is_stored = |it: &BackupResult| {
+            let own = catalogue.series.iter().filter(|one| one.name.to_string() == it.series);
+            own.flat_map(codis_backup::Series::ranges)
+                .any(|(from, to)| (from..=to).contains(&it.unix_ms))
+        };
+        let newer = known.iter().filter(|it| it.unix_ms > found_ms && !is_stored(it));
         let Some(newest) = newer.max_by_key(|it| (is_here(&it.url), it.unix_ms)) else {
             return Ok(None);
         };

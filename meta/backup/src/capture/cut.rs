@@ -43,6 +43,8 @@ pub struct Cut {
     /// The replication id and the offset of each group that has slots.
     pub positions: BTreeMap<u32, (String, u64)>,
     pub(super) layout: Layout,
+    /// When it was made, by the monotonic clock.
+    pub(super) at: Option<Instant>,
 }
 
 impl Cut {
@@ -183,13 +185,13 @@ impl Cutter {
         let (number, limit) = (fastrand::u64(1..), self.limit());
         let read = async {
             holders.hold(number, limit).await?;
-            let unix_ms = moment::now();
+            let (unix_ms, at) = (moment::now(), Some(Instant::now()));
             let positions = self.masters.iter_mut().map(|(group, master)| async move {
                 let (id, offset, _) = master.stream().await?;
                 Ok::<_, BackupError>((*group, (id, offset)))
             });
             let positions = try_join_all(positions).await?.into_iter().collect();
-            Ok(Cut { unix_ms, positions, layout: Layout::default() })
+            Ok(Cut { unix_ms, positions, layout: Layout::default(), at })
         };
         let cut: Result<Cut> = read.await;
         let released = holders.release(number).await;

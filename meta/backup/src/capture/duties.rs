@@ -6,6 +6,7 @@ use super::{Shared, View, retention};
 use crate::{BackupError, Kind, Retries, Series, SeriesName, Store, moment};
 use codis_proto::meta::v1 as pb;
 use codis_service::backoff::Backoff;
+use codis_service::clock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -70,6 +71,13 @@ async fn make(shared: &Arc<Shared>, url: &str, kind: Kind) -> Result<Made, Faile
         return Err(BackupError::from("no group has slots".to_owned()).into());
     }
     let store = shared.claim(url, kind).await?;
+    shared.after_clocks(|| clock::agreed().is_some()).await;
+    if before.terms_before > Some(0) {
+        // The same topology may have been restored before, with a clock that was ahead.
+        for name in Series::names(&store).await? {
+            shared.timelines.pass(&before, Series::read(&store, name).await?.writer);
+        }
+    }
     let series = SeriesName::new(moment::now(), kind);
     let mut running = Running::begin(shared, &store, series.clone()).await?;
     let made = async {
@@ -116,9 +124,13 @@ async fn prune(shared: &Shared, newest: &pb::BackupResult, keep: Option<Duration
             // The next single backup would wait for it, whatever its store is.
             None => Store::open(&newest.url, &Retries::default())?.optional(),
         };
-        let running: Vec<_> = shared.runs().iter().map(|run| run.series.clone()).collect();
+        let is_running = |name: &SeriesName| shared.runs().iter().any(|run| run.series == *name);
+        // One machine's clock is no evidence that a backup has expired.
+        let is_certain = || clock::agreed().is_some_and(|it| it.is_certain);
+        shared.after_clocks(is_certain).await;
+        let keep = keep.filter(|_| is_certain());
         let oldest_ms = keep.map_or(0, |it| moment::now().saturating_sub(it.as_millis() as u64));
-        retention::prune(&store, &newest.series, &running, oldest_ms).await
+        retention::prune(&store, &newest.series, is_running, oldest_ms).await
     };
     if let Err(error) = pruned.await {
         tracing::warn!("old backups are not deleted: {error}");
@@ -176,7 +188,7 @@ pub(super) async fn follow_schedules(shared: Arc<Shared>) {
         let Some(plan) = &view.backups.schedule else { continue };
         // After a schedule has ended, a restore still needs to know how far its log went.
         if std::mem::replace(&mut url, plan.url.clone()) != plan.url {
-            shared.newest_ms.store(0, Relaxed);
+            shared.newest.lock().take();
         }
         let is_same = |new: &pb::BackupSchedule| continues(new, plan);
         tokio::select! {
@@ -197,7 +209,8 @@ async fn keep_pruning(shared: &Shared) {
         let view = shared.view();
         let pb::Backups { schedule, last_scheduled, .. } = &view.backups;
         if let (Some(plan), Some(last)) = (schedule, last_scheduled) {
-            prune(shared, last, Some(Duration::from_secs(plan.keep_s))).await;
+            let keep_s = if plan.is_restored { u64::MAX / 1000 } else { plan.keep_s };
+            prune(shared, last, Some(Duration::from_secs(keep_s))).await;
         }
         let is_failing = || {
             !shared.failure.lock().is_empty()
@@ -241,7 +254,9 @@ async fn follow(
         let every = Duration::from_secs(plan.every_s);
         let due = async {
             sleep(std::mem::take(&mut pause).min(every)).await;
-            let age_ms = last.as_ref().map(|last| moment::now().saturating_sub(last.unix_ms));
+            shared.after_clocks(|| clock::agreed().is_some()).await;
+            // A time in the future is no reason to wait for longer.
+            let age_ms = last.as_ref().map(|last| moment::now().abs_diff(last.unix_ms));
             let left = every.saturating_sub(age_ms.map_or(every, Duration::from_millis));
             tokio::select! {
                 () = sleep(left) => {}

@@ -1,6 +1,7 @@
 //! Collects the writes and the marks of a series into segments. It does no I/O.
 
 use super::cut::Cut;
+use super::timelines::is_set_back;
 use crate::format::{Flush, Head, MARK_AGE_MS_MAX, Mark, Segment, Snapshot, Track, VERSION};
 use crate::names::{Kind, SegmentName, SeriesName};
 use std::collections::{BTreeMap, VecDeque};
@@ -43,7 +44,8 @@ impl Log {
     fn after(head: &Head) -> Segment {
         let mut tracks = head.tracks.clone();
         tracks.values_mut().for_each(|track| track.len = 0);
-        let head = Head { format: VERSION, tracks, marked_ms: head.marked_ms, ..Head::default() };
+        let (marked_ms, marked_at) = (head.marked_ms, head.marked_at);
+        let head = Head { format: VERSION, tracks, marked_ms, marked_at, ..Head::default() };
         Segment { head, writes: BTreeMap::new() }
     }
 
@@ -112,9 +114,12 @@ impl Log {
             (snapshot.offset <= *offset && snapshot.suits(*group, &cut.layout)).then_some(())?;
             is_reached &= track.offset >= *offset;
         }
-        let marked_ms = self.open.head.marked_ms;
+        let Head { marked_ms, marked_at, .. } = self.open.head;
+        // The last mark of another writer is older, whatever its time is.
+        let is_later =
+            cut.unix_ms > marked_ms || marked_at.is_none() && is_set_back(marked_ms, cut.unix_ms);
         let is_wanted = self.series.kind == Kind::Continuous || marked_ms == 0;
-        (is_wanted && cut.unix_ms > marked_ms).then_some(is_reached)
+        (is_wanted && is_later).then_some(is_reached)
     }
 
     fn settle(&mut self) {
@@ -127,9 +132,9 @@ impl Log {
         }
     }
 
-    fn mark(&mut self, Cut { unix_ms, positions, layout }: Cut) {
+    fn mark(&mut self, Cut { unix_ms, positions, layout, at }: Cut) {
         let before_ms = self.open.head.marked_ms;
-        let follows_gap = unix_ms - before_ms > MARK_AGE_MS_MAX;
+        let follows_gap = unix_ms.checked_sub(before_ms).is_none_or(|ms| ms > MARK_AGE_MS_MAX);
         if follows_gap && !self.open.head.marks.is_empty() {
             // The name of a segment says that all times between its marks can be restored.
             self.seal();
@@ -149,11 +154,16 @@ impl Log {
         if flushes.iter().any(|flush| flush.all) {
             flushes.retain(|flush| flush.all || flush.restart_of.is_some());
         }
-        head.marked_ms = unix_ms;
+        (head.marked_ms, head.marked_at) = (unix_ms, at);
         head.marks.push(Mark { unix_ms, offsets, layout, flushes });
         if follows_gap || head.marks.len() >= SEGMENT_MARKS {
             self.seal();
         }
+    }
+
+    /// Whether the series has a mark, or a cut that will become one.
+    pub(super) fn has_cut(&self) -> bool {
+        self.open.head.marked_ms > 0 || !self.waiting.is_empty()
     }
 
     /// The number of the open segment.
@@ -207,7 +217,12 @@ mod tests {
 
     fn cut(second: u64, positions: [(&str, u64); 2]) -> Cut {
         let positions = (1..).zip(positions.map(|(id, offset)| (id.to_owned(), offset))).collect();
-        Cut { unix_ms: second * 1000, positions, ..Cut::default() }
+        Cut {
+            unix_ms: second * 1000,
+            positions,
+            at: Some(tokio::time::Instant::now()),
+            ..Cut::default()
+        }
     }
 
     fn marks(log: &mut Log) -> Vec<Mark> {
@@ -248,6 +263,17 @@ mod tests {
         [1, 2].into_iter().for_each(|group| log.write(group, b"1234", vec![(13, flush)]));
         let flushes: Vec<_> = marks(&mut log).into_iter().map(|mark| mark.flushes).collect();
         assert_eq!(flushes, [vec![], vec![Flush { unix_ms: 11_000, before_ms: 10_000, ..flush }]]);
+    }
+
+    #[test]
+    fn a_new_writer_goes_on_after_a_mark_from_the_future() {
+        let mut ahead = log(Kind::Continuous);
+        ahead.cut(cut(3600, [("a", 10), ("a", 10)]));
+        let (name, segment) = ahead.take().expect("the first mark ends a segment");
+        let stored = Segment::decode(&segment.encode().expect("it is valid"), &segment.head.file);
+        let mut log = Log::new(ahead.series, 2, Some((name, stored.expect("it is whole").head)));
+        [10, 5, 11].into_iter().for_each(|second| log.cut(cut(second, [("a", 10), ("a", 10)])));
+        assert_eq!(seconds(&mut log), [10, 11]);
     }
 
     #[test]

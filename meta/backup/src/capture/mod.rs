@@ -4,6 +4,7 @@
 //! - A `run` writes one series. It has a `track` for each group, which reads the master's `stream`
 //!   and takes a `snapshot`. Their writes go to the `log`, and `uploads` stores that.
 //! - `takeover` continues the run of another leader. `setback` spaces out snapshots that fail.
+//! - `timelines` orders the marks, whatever the clock does.
 //! - `cut` finds the offsets for a mark, while the proxies `hold` their writes.
 //! - `server` is a connection to a server.
 //!
@@ -20,6 +21,7 @@ mod setback;
 mod snapshot;
 mod stream;
 mod takeover;
+mod timelines;
 mod track;
 mod uploads;
 
@@ -30,6 +32,7 @@ use codis_proto::admin::v1::BackupWork;
 use codis_proto::link::v1::order::What;
 use codis_proto::meta::v1 as pb;
 use codis_state::operations::{self, Kind as OperationKind, Wanted};
+use codis_state::version::V6;
 pub use cut::{CUT_LEAD_MS, Cut, Cuts, cut_after, until_next_cut};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -38,12 +41,12 @@ use run::Run;
 pub use server::ServerConnection;
 pub use snapshot::Begun;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 pub use track::continuation;
 
 /// How many servers make a snapshot at a time. Each keeps a core of the leader busy, and half of
@@ -55,6 +58,9 @@ const NICENESS: i32 = 5;
 
 /// How long a leader that retires waits for the store to take its last segments.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
+
+/// How long a new leader waits for the clocks of other machines.
+const CLOCKS_MAX: Duration = Duration::from_secs(2);
 
 /// What backups need of the leader.
 pub trait Product: Send + Sync + 'static {
@@ -94,6 +100,8 @@ pub struct View {
     /// The restore that keeps a new series from beginning, and the id of the last one.
     restore: Option<String>,
     restore_id_last: u64,
+    /// See `State.terms_before`. `None` while a leader may follow that knows no timelines.
+    terms_before: Option<u64>,
 }
 
 /// Why a backup would have a half-restored product.
@@ -119,6 +127,7 @@ impl View {
             backups: state.backups.clone().unwrap_or_default(),
             restore: restore_in_the_way(state),
             restore_id_last: state.restore_id_last,
+            terms_before: (state.version >= V6).then_some(state.terms_before),
         }
     }
 
@@ -141,8 +150,10 @@ struct Shared {
     runs: Mutex<Vec<Weak<Run>>>,
     /// Why the last attempt of the schedule has failed, if it has.
     failure: Mutex<String>,
-    /// The newest moment that the store of a continuous schedule has; 0 if it is unknown.
-    newest_ms: AtomicU64,
+    /// The newest moment that the store of a continuous schedule has, if it is known.
+    newest: Mutex<Option<Newest>>,
+    timelines: timelines::Timelines,
+    began: Instant,
     setback: setback::Setback,
     /// Those of the schedule, and those of single backups.
     retries: [Retries; 2],
@@ -150,7 +161,22 @@ struct Shared {
     is_retired: AtomicBool,
 }
 
+/// A stored moment. Later ones are greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Newest {
+    /// `None` if another leader has made it.
+    at: Option<Instant>,
+    unix_ms: u64,
+}
+
 impl Shared {
+    /// Gives a new leader time to find out whether its clock is off.
+    async fn after_clocks(&self, is_known: impl Fn() -> bool) {
+        while !is_known() && self.began.elapsed() < CLOCKS_MAX {
+            sleep(CLOCKS_MAX / 100).await;
+        }
+    }
+
     async fn claim(&self, url: &str, kind: Kind) -> Result<Store> {
         self.unless_retired().await;
         let retries = &self.retries[usize::from(kind == Kind::Manual)];
@@ -221,11 +247,11 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Begins.
+    /// Begins, for a term of this member.
     ///
     /// # Errors
     /// Threads cannot be started.
-    pub fn start(product: Arc<dyn Product>, view: View) -> std::io::Result<Self> {
+    pub fn start(product: Arc<dyn Product>, view: View, term: u64) -> std::io::Result<Self> {
         let runtime = background_runtime("backup")?;
         let shared = Arc::new(Shared {
             product,
@@ -233,7 +259,9 @@ impl Keeper {
             snapshots: Semaphore::new(snapshots_max()),
             runs: Mutex::default(),
             failure: Mutex::default(),
-            newest_ms: AtomicU64::new(0),
+            newest: Mutex::default(),
+            timelines: timelines::Timelines::new(term),
+            began: Instant::now(),
             setback: Default::default(),
             retries: Default::default(),
             is_retired: AtomicBool::new(false),
@@ -285,7 +313,13 @@ impl Keeper {
     /// The newest moment that the store of a continuous schedule has, if it is known.
     #[must_use]
     pub fn newest_ms(&self) -> Option<u64> {
-        Some(self.shared.newest_ms.load(Relaxed)).filter(|time| *time != 0)
+        self.shared.newest.lock().map(|newest| newest.unix_ms).filter(|time| *time != 0)
+    }
+
+    /// The age of that moment, if this leader has made it.
+    #[must_use]
+    pub fn lag(&self) -> Option<Duration> {
+        Some(self.shared.newest.lock().as_ref()?.at?.elapsed())
     }
 }
 

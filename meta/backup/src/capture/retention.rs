@@ -56,7 +56,7 @@ impl Cover {
 pub(super) async fn prune(
     store: &Store,
     newest: &str,
-    running: &[SeriesName],
+    is_running: impl Fn(&SeriesName) -> bool,
     oldest_ms: u64,
 ) -> Result<()> {
     let Some(newest) = SeriesName::parse(newest) else { return Ok(()) };
@@ -66,13 +66,14 @@ pub(super) async fn prune(
     }
     good.check(store).await?;
     // Until a later series reaches back that far, an earlier one has the data of that time.
-    let mut cover = Cover::default();
-    cover.offer(good, oldest_ms);
-    for name in Series::names(store).await?.into_iter().rev() {
-        if name >= newest || running.contains(&name) {
-            continue;
-        }
+    let (mut cover, mut older) = (Cover::default(), Vec::new());
+    for name in Series::names(store).await?.into_iter().filter(|name| *name != newest) {
         let series = Series::read(store, name).await?;
+        older.extend((series.began_before(&good) && !is_running(&series.name)).then_some(series));
+    }
+    older.sort_by_key(Series::first_timeline);
+    cover.offer(good, oldest_ms);
+    for series in older.into_iter().rev() {
         let is_manual = series.name.kind == Kind::Manual;
         let is_needless = match series.ranges().is_empty() && series.missing.is_none() {
             // A manual backup that has lost its log may still be worth something.
@@ -109,7 +110,7 @@ pub async fn shortened_retention(
 ) -> Result<Option<Shortening>> {
     let is_same_store =
         |old: &&pb::BackupSchedule| old.url.trim_end_matches('/') == new.url.trim_end_matches('/');
-    let old_keep_s = old.filter(is_same_store).map(|old| old.keep_s);
+    let old_keep_s = old.filter(is_same_store).filter(|old| !old.is_restored).map(|old| old.keep_s);
     if old_keep_s.is_some_and(|old_keep_s| old_keep_s <= new.keep_s) {
         return Ok(None);
     }
@@ -183,7 +184,7 @@ mod tests {
         altered[whole.len() / 2] ^= 1;
         for (content, is_kept) in [(altered, true), (whole, false)] {
             fs::write(&snapshot, content).expect("it can be written");
-            prune(&store, names[1], &[], u64::MAX).await.expect("it can be read");
+            prune(&store, names[1], |_| false, u64::MAX).await.expect("it can be read");
             assert_eq!(older.exists(), is_kept);
         }
     }

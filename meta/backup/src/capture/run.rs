@@ -3,12 +3,13 @@
 use super::log::Log;
 use super::stream::Stream;
 use super::takeover::{SEAL_EVERY, Takeover};
-use super::{Shared, cut, snapshots_max, track, uploads};
+use super::{CLOCKS_MAX, Newest, Shared, cut, snapshots_max, track, uploads};
 use crate::format::Head;
-use crate::names::SegmentName;
+use crate::names::{SegmentName, Timeline};
 use crate::{BackupError, Kind, Result, Series, SeriesName, Store, moment};
 use codis_proto::admin::v1::BackupWork;
 use codis_proto::meta::v1 as pb;
+use codis_service::clock;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -47,6 +48,7 @@ pub(super) struct Run {
     pub(super) shared: Arc<Shared>,
     pub(super) store: Store,
     pub(super) series: SeriesName,
+    timeline: Timeline,
     pub(super) log: Mutex<Log>,
     pub(super) has_segments: Notify,
     /// The size of the segments that have left the log, but are not stored yet.
@@ -78,30 +80,37 @@ impl Running {
         series: SeriesName,
     ) -> Result<Self> {
         store.make_folder(&series.to_string()).await?;
-        let log = Log::new(series.clone(), moment::now(), None);
-        Ok(Self::start(shared, store, series, (log, None), BTreeMap::new()))
+        Ok(Self::start(shared, store, series, (0, None), BTreeMap::new()))
     }
 
     /// Continues a series after its last segment.
     pub(super) fn resume(shared: &Arc<Shared>, name: SeriesName, takeover: Takeover) -> Self {
         let Takeover { store, writer, last, streams } = takeover;
-        shared.newest_ms.fetch_max(last.1.marked_ms, Relaxed);
-        let stored = result(&name, last.0, &last.1);
-        let log = Log::new(name.clone(), moment::now().max(writer + 1), Some(last));
-        Self::start(shared, &store, name, (log, Some(stored)), streams)
+        let (unix_ms, at) = (last.1.marked_ms, None);
+        shared.newest.lock().get_or_insert(Newest { at, unix_ms });
+        Self::start(shared, &store, name, (writer, Some(last)), streams)
     }
 
+    /// `before` is the highest number of the writers so far.
     fn start(
         shared: &Arc<Shared>,
         store: &Store,
         series: SeriesName,
-        (log, stored): (Log, Option<pb::BackupResult>),
+        (before, last): (u64, Option<(SegmentName, Head)>),
         streams: BTreeMap<u32, Stream>,
     ) -> Self {
+        let stored = last.as_ref().map(|(name, head)| result(&series, *name, head));
+        let view = shared.view();
+        shared.timelines.pass(&view, before);
+        let timeline = shared.timelines.now(&view);
+        let first = view.terms_before.map_or_else(moment::now, |_| timeline.first_writer());
+        let writer = first.max(before.saturating_add(1));
+        let log = Log::new(series.clone(), writer, last);
         let run = Arc::new(Run {
             shared: Arc::clone(shared),
             store: store.clone(),
             series,
+            timeline,
             stored_number: AtomicU64::new(log.number() - 1),
             log: Mutex::new(log),
             has_segments: Notify::new(),
@@ -326,21 +335,44 @@ impl Run {
     }
 
     async fn make_marks(self: Arc<Self>) -> Result<Infallible> {
+        let mut unagreed_since = None;
         loop {
             while self.work().groups_left > 0 {
                 sleep(LOOK_EVERY).await;
             }
             self.shared.unless_retired().await;
-            cut::on_schedule(self.make_mark()).await;
+            cut::on_schedule(self.make_mark(&mut unagreed_since)).await;
+            if self.needs_timeline() {
+                self.drain().await;
+                return Err(BackupError::ClockSetBack);
+            }
         }
     }
 
     /// Returns whether the log has got a cut.
-    async fn make_mark(&self) -> bool {
+    async fn make_mark(&self, unagreed_since: &mut Option<Instant>) -> bool {
         let due_ms = moment::now().saturating_sub(self.lead_ms());
         let cut = cut::cut_after(&self.shared.product, due_ms).await;
         self.troubled(OF_CUT, cut.as_ref().err());
-        cut.map(|cut| self.change_log(|log| log.cut(cut))).is_ok()
+        // Servers that have just become reachable will soon show whether this clock is off.
+        unagreed_since.take_if(|_| clock::agreed().is_some());
+        let mut has_time = || {
+            clock::agreed().is_some()
+                || unagreed_since.get_or_insert_with(Instant::now).elapsed() >= CLOCKS_MAX
+        };
+        let cut = cut.ok().filter(|_| has_time() && !self.needs_timeline());
+        cut.map(|cut| self.change_log(|log| log.cut(cut))).is_some()
+    }
+
+    /// Whether its next mark would seem older than it is. Another writer then continues the log, as
+    /// after a change of leader. A single backup must be made again.
+    fn needs_timeline(&self) -> bool {
+        let now = self.shared.timelines.now(&self.shared.view());
+        let matters = match self.series.kind {
+            Kind::Continuous => !self.is_new(),
+            _ => !self.log.lock().has_cut() && now.term() == self.timeline.term(),
+        };
+        matters && now != self.timeline
     }
 
     /// How old a cut of another series may be. A first mark must be after the order for it.

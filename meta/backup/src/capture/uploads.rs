@@ -1,5 +1,6 @@
 //! Stores the segments of a log, several at a time, and notes in the store how far it has come.
 
+use super::Newest;
 use super::run::{OF_STORE, Run, result};
 use crate::names::EndName;
 use crate::{BackupError, Kind, Result};
@@ -13,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// How often a write is repeated that the store has refused.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -27,6 +28,7 @@ struct Reach {
     end: EndName,
     /// Set if the segment has marks.
     result: Option<pb::BackupResult>,
+    marked_at: Option<Instant>,
 }
 
 /// A segment that waits for the store.
@@ -59,7 +61,7 @@ async fn pack(run: Arc<Run>, packed: mpsc::UnboundedSender<Packed>) -> Result<In
         let _ = packed.send(Packed {
             file: head.file,
             bytes: bytes.into(),
-            reach: Reach { end, result },
+            reach: Reach { end, result, marked_at: head.marked_at },
         });
         tokio::task::yield_now().await;
     }
@@ -127,7 +129,8 @@ async fn note_end(run: &Run, reach: &Reach, former: Option<EndName>) -> Result<(
     }
     let Some(result) = &reach.result else { return Ok(()) };
     if run.series.kind == Kind::Continuous {
-        run.shared.newest_ms.fetch_max(result.unix_ms, Relaxed);
+        let mut newest = run.shared.newest.lock();
+        *newest = Some(Newest { at: reach.marked_at, unix_ms: result.unix_ms }).max(*newest);
         if !run.is_new() {
             run.shared.failure.lock().clear();
         }

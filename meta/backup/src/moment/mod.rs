@@ -2,16 +2,10 @@
 
 mod parse;
 
+pub use codis_service::clock::unix_ms as now;
 pub use parse::{MomentError, parse};
-use std::time::SystemTime;
 use time::OffsetDateTime;
 use time::macros::format_description;
-
-/// The time on this machine.
-#[must_use]
-pub fn now() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64)
-}
 
 /// The first whole second that is not before a time.
 #[must_use]

@@ -97,16 +97,19 @@ impl Backups {
     pub(super) fn status(&self, stored: pb::Backups) -> api::BackupStatus {
         let keeper = self.keeper.lock();
         let keeper = keeper.as_ref();
-        let age = |time: u64| unix_ms().saturating_sub(time);
+        // A time in the future must not look like the present.
+        let age = |time: u64| unix_ms().abs_diff(time);
         let continuous = stored.schedule.as_ref().filter(|schedule| schedule.continuous);
         let newest = |schedule: &pb::BackupSchedule| {
             let base = stored.last_scheduled.as_ref().map(|last| last.unix_ms);
             keeper.and_then(Keeper::newest_ms).max(base).unwrap_or(schedule.since_unix_ms)
         };
+        let lag = keeper.and_then(Keeper::lag);
         let work = |is_ordered| keeper.map(|keeper| keeper.work(is_ordered));
         api::BackupStatus {
             age_ms: stored.last_good.as_ref().map(|last| age(last.unix_ms)),
-            lag_ms: continuous.map(newest).map(age),
+            lag_ms: continuous
+                .map(|it| lag.map_or_else(|| age(newest(it)), |it| it.as_millis() as u64)),
             newest_unix_ms: keeper.and_then(Keeper::newest_ms),
             ordered: work(true).filter(|_| stored.ordered.is_some()),
             scheduled: work(false).filter(|_| stored.schedule.is_some()),
@@ -129,7 +132,7 @@ struct NoThreads(std::io::Error);
 impl Job for MakeBackups {
     const NAME: &'static str = "backups";
 
-    async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
+    async fn run(&mut self, term: u64) -> Result<Wake, JobError> {
         // A standby has no masters.
         let view = |state: &State| {
             let backups = state.data().backups.as_ref().filter(|_| !is_standby(state.data()));
@@ -140,7 +143,7 @@ impl Job for MakeBackups {
                 Some(keeper) => keeper.follow(view),
                 None if self.backups.has_left.load(Relaxed) => {}
                 none => {
-                    let keeper = Keeper::start(Arc::clone(&self.product), view);
+                    let keeper = Keeper::start(Arc::clone(&self.product), view, term);
                     *none = Some(keeper.map_err(NoThreads)?);
                 }
             },

@@ -8,17 +8,22 @@ use codis_problems::{Problem, Severity, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::Certificate;
 use codis_raft::node::{Job, JobError, Node, Wake, unix_ms};
+use codis_service::clock::Reading;
 use codis_service::tls::{NOTICE_S, Validity, shown_time};
 use codis_state::compatibility::Compatibility;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use super::clocks::Clocks;
 use crate::load;
 use crate::transport::Peers;
 
 /// How often the leader asks the other members, and how long it waits for them.
 const ASK_EVERY: Duration = Duration::from_secs(5);
+
+/// A later answer says too little about a clock.
+const ANSWER_TIMELY: Duration = Duration::from_secs(2);
 
 /// Returns the certificates that this member uses now.
 pub type OwnCertificates = Arc<dyn Fn() -> Vec<Validity> + Send + Sync>;
@@ -41,25 +46,30 @@ pub(super) struct Certificates {
     others: Mutex<BTreeMap<u64, Vec<Certificate>>>,
 }
 
-/// Asks the other members for their certificates.
-pub(super) struct AskMembers(pub(super) Node, pub(super) Peers, pub(super) Arc<Certificates>);
+/// Asks the other members for their certificates and their clocks.
+pub(super) struct AskMembers {
+    pub(super) node: Node,
+    pub(super) peers: Peers,
+    pub(super) certificates: Arc<Certificates>,
+    pub(super) clocks: Arc<Clocks>,
+}
 
 impl Job for AskMembers {
     const NAME: &'static str = "certificates";
 
     async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
-        let Self(node, peers, known) = &*self;
-        // Either all members use TLS, or none.
-        if !(known.own)().is_empty() {
-            let members = Arc::clone(&node.members().borrow());
-            let others = members.voters.iter().chain(&members.learners).copied();
-            let ask = async |id: u64| {
-                let reply = timeout(ASK_EVERY, peers.hello(id)).await.ok().flatten();
-                known.others.lock().extend(reply.map(|reply| (id, reply.certificates)));
-            };
-            let others = Vec::from_iter(others.filter(|id| *id != node.id()));
-            join_all(others.into_iter().map(ask)).await;
-        }
+        let Self { node, peers, certificates, clocks } = &*self;
+        let members = Arc::clone(&node.members().borrow());
+        let others = members.voters.iter().chain(&members.learners).copied();
+        let ask = async |id: u64| {
+            let (asked, reply) =
+                (Instant::now(), timeout(ASK_EVERY, peers.hello(id)).await.ok().flatten());
+            let timely = reply.as_ref().filter(|_| asked.elapsed() < ANSWER_TIMELY);
+            clocks.note_member(id, timely.and_then(|reply| Reading::of(reply.clock_unix_ms)));
+            certificates.others.lock().extend(reply.map(|reply| (id, reply.certificates)));
+        };
+        let others = Vec::from_iter(others.filter(|id| *id != node.id()));
+        join_all(others.into_iter().map(ask)).await;
         Ok(Wake::after(ASK_EVERY))
     }
 }

@@ -23,7 +23,9 @@ impl Services {
 impl Member for Services {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
         let certificates = super::certificates::reported(&(self.certificates)());
-        Ok(self.member.hello(request).await?.map(|reply| HelloReply { certificates, ..reply }))
+        let (reply, clock_unix_ms) =
+            (self.member.hello(request).await?, codis_service::clock::own_unix_ms());
+        Ok(reply.map(|reply| HelloReply { certificates, clock_unix_ms, ..reply }))
     }
 
     async fn deliver(

@@ -35,6 +35,7 @@ pub(crate) mod accept;
 pub(crate) mod admin;
 mod backups;
 pub mod certificates;
+mod clocks;
 mod counters;
 mod deadline;
 mod discovery;

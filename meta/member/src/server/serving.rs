@@ -13,6 +13,7 @@ use tonic::Status;
 
 use super::backups::{self, Backups, ServerAccess};
 use super::certificates::{AskMembers, Certificates, OwnCertificates};
+use super::clocks::{Clocks, CompareClocks};
 use super::counters::Counters;
 use super::finder::Finder;
 use super::imports::{Renewals, WatchImports};
@@ -79,6 +80,7 @@ pub(crate) struct Serving {
     /// Finds the proxies that clients should connect to.
     pub(super) finder: Finder,
     pub(super) certificates: Arc<Certificates>,
+    pub(super) clocks: Arc<Clocks>,
     pub(super) upgrade: Arc<Upgrade>,
     pub(super) backups: Arc<Backups>,
     pub(super) libraries: Arc<Libraries>,
@@ -228,10 +230,23 @@ impl Services {
         let (finder, hosts) = (Finder::default(), Arc::<Names>::default());
         tasks.spawn(survival::follow_names(node.clone(), Arc::clone(&hosts)));
         let certificates = Certificates::new(Arc::clone(&self.certificates));
-        let ask = AskMembers(node.clone(), peers.clone(), Arc::clone(&certificates));
-        tasks.spawn(node.clone().drive(ask));
+        let clocks = Arc::<Clocks>::default();
+        tasks.spawn(node.clone().drive(AskMembers {
+            node: node.clone(),
+            peers: peers.clone(),
+            certificates: Arc::clone(&certificates),
+            clocks: Arc::clone(&clocks),
+        }));
+        tasks.spawn(node.clone().drive(CompareClocks {
+            node: node.clone(),
+            links: Arc::clone(&links),
+            servers: Arc::clone(&servers),
+            clocks: Arc::clone(&clocks),
+            runs: 0,
+        }));
         let serving = Serving {
             certificates,
+            clocks,
             node,
             peers,
             servers,

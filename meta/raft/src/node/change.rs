@@ -2,7 +2,9 @@
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
+
+pub use codis_service::clock::unix_ms;
 
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
@@ -151,13 +153,6 @@ impl Node {
         command.time_unix_ms = unix_ms();
         answered(self.ask(|answer| Request::Propose(command, answer)).await??)
     }
-}
-
-/// The time of this machine's clock, in milliseconds since 1970.
-#[must_use]
-pub fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn answered(outcome: pb::Outcome) -> Result<pb::Outcome, ChangeError> {

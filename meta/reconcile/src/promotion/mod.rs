@@ -240,6 +240,7 @@ async fn preparing<M: Member, S: Masters>(
                 attempt.may_find_pause =
                     master.has(Finding::StreamStopped) || master.has(Finding::NoUsers);
                 check_both(view, &master, &target)?;
+                view.refuse_clock_ahead(&master, &target)?;
                 view.refuse_too_small(&master, &target)
             });
             if let Err(reason) = fit {

@@ -2,6 +2,7 @@
 
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
+use codis_state::compatibility::Compatibility;
 use codis_state::promotion::fenced_groups;
 use pb::promotion::Phase;
 
@@ -40,6 +41,8 @@ pub(super) struct View {
     pub(super) shutdown: bool,
     /// Nobody has accepted that the target evicts keys as the master.
     must_fit: bool,
+    /// The target must not expire keys early.
+    guards_clocks: bool,
     /// The epoch of the whole state.
     pub(super) state_epoch: u64,
 }
@@ -71,6 +74,7 @@ impl View {
             cut_off: promotion.failover.as_ref().is_some_and(|failover| failover.cut_off),
             shutdown: promotion.failover.as_ref().is_some_and(|failover| failover.shutdown),
             must_fit: risks::must_fit_successor(state, id),
+            guards_clocks: Compatibility::of(state).guards_clocks(),
             state_epoch: state.epoch,
         })
     }
@@ -124,6 +128,20 @@ impl View {
             true => Err(reason!(SuccessorTooSmall { server: self.target, group: self.group })),
             false => Ok(()),
         }
+    }
+
+    /// The same for a target that would expire keys early. Replication gives it their deadlines.
+    pub(super) fn refuse_clock_ahead(
+        &self,
+        master: &Observation,
+        target: &Observation,
+    ) -> Result<(), Reason> {
+        let is_guarded = self.guards_clocks && !master.is_stopping();
+        let Some(ahead_ms) = target.clock_ahead_of(master).filter(|_| is_guarded) else {
+            return Ok(());
+        };
+        let seconds = (ahead_ms + 500) / 1000;
+        Err(reason!(SuccessorClockAhead { server: self.target, master: self.previous, seconds }))
     }
 
     /// The server whose last write the target waits for.

@@ -102,6 +102,7 @@ impl RedisServers {
         let count = questions.len();
         questions.extend(Settings::names().map(|name| request(&["CONFIG", "GET", name])));
         questions.extend(Logins::questions().into_iter().chain([Saves::question()]));
+        let asked = Instant::now();
         let mut of_before = connection.ask(&[&before[..], &questions].concat()).await?;
         let mut replies = of_before.split_off(before.len());
         let of_settings = replies.split_off(count);
@@ -109,6 +110,7 @@ impl RedisServers {
         let [users, info, fence, order, mover, tick, acks, reserved, of_v1, name, codis, dump] =
             replies;
         let mut seen = Observation::of_info(&codis_client::good(info)?.into_text());
+        seen.clock.take_if(|_| asked.elapsed() > Wait::Usual.length());
         if seen.shuts_down() {
             return Err(std::io::Error::other(reason!(ShuttingDown {})).into());
         }

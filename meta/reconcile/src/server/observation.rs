@@ -9,6 +9,7 @@ use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
 use codis_service::address;
+use codis_service::clock::{Reading, TOLERANCE_MS};
 use codis_state::identity::is_new_error;
 
 use super::Marks;
@@ -24,6 +25,8 @@ const DUMP_FORMAT: &str = "dump_rdb_version";
 pub struct Observation {
     /// When it answered.
     pub unix_ms: u64,
+    /// Its clock. Unknown before Redis 6.2, and if the answer was late.
+    pub clock: Option<Reading>,
     /// The IP address and port at which it answered.
     pub(crate) peer: Option<SocketAddr>,
     /// Its role, process, replication, persistence and memory.
@@ -79,7 +82,9 @@ impl Observation {
     /// A server that has just answered INFO, and of which nothing else is known.
     #[must_use]
     pub fn of_info(text: &str) -> Self {
-        Self { unix_ms: unix_ms(), info: Info::parse(text), text: text.into(), ..Self::default() }
+        let info = Info::parse(text);
+        let clock = info.process.unix_us.and_then(|us| Reading::of(us / 1000));
+        Self { unix_ms: unix_ms(), clock, info, text: text.into(), ..Self::default() }
     }
 
     /// The names of the server's modules.
@@ -260,6 +265,11 @@ impl Observation {
     pub(crate) fn eviction(&self) -> Option<&str> {
         let memory = &self.info.memory;
         memory.limit_bytes().and(memory.policy.as_deref()).filter(|policy| *policy != "noeviction")
+    }
+
+    /// By how many milliseconds its clock is ahead of that of `other`, if the two do not agree.
+    pub(crate) fn clock_ahead_of(&self, other: &Self) -> Option<i64> {
+        Some(self.clock?.ahead_of(other.clock?)).filter(|ms| *ms > TOLERANCE_MS)
     }
 
     /// Whether it has more than its `maxmemory` allows a master, and `other` has a higher limit or

@@ -109,6 +109,7 @@ async fn count(state: &State, meter: &mut UsageMeter) -> wire::Stats {
         users: meter.read(users, tokio::time::Instant::now()),
         configured_users: usage::configured(&snapshot.config),
         certificates: codis_member::server::certificates::reported(&state.certificates()),
+        clock_unix_ms: codis_service::clock::own_unix_ms(),
         slot_loads: slot_loads(&snapshot.shards),
         commands: snapshot.totals.commands.iter().map(command).collect(),
     }

@@ -70,7 +70,9 @@ pub(super) async fn restore(
     let doubts = serving.node.read_stale(|state| {
         let of_users = super::users::problems(state.data(), &api::Proxies::default());
         let admitted = super::users::admitted_by_restore(state.data());
-        Vec::from_iter(problems::doubts(state.data()).into_iter().chain(of_users).chain(admitted))
+        let schedule = state.data().backups.as_ref().and_then(super::data_backups::of_restored);
+        let doubts = problems::doubts(state.data()).into_iter();
+        Vec::from_iter(doubts.chain(of_users).chain(admitted).chain(schedule))
     });
     let doubts = doubts.await?;
     Ok(change::changed(&outcome).with_notes(notes).with_notes(doubts))

@@ -135,7 +135,15 @@ pub(super) fn problems(status: &api::Status) -> Vec<Problem> {
         }
     };
     let backups = status.backups.iter().filter(|_| !super::problems::is_standby(status));
-    backups.filter_map(of_schedule).collect()
+    let restored = backups.clone().filter_map(|it| of_restored(it.stored.as_ref()?));
+    backups.filter_map(of_schedule).chain(restored).collect()
+}
+
+/// The note on a schedule that nobody has confirmed since it was restored.
+pub(super) fn of_restored(stored: &pb::Backups) -> Option<Problem> {
+    let pb::BackupSchedule { url, keep_s, .. } =
+        stored.schedule.as_ref().filter(|it| it.is_restored)?;
+    Some(problem!(BackupScheduleRestored { url, keep: Period::from_secs(*keep_s).in_days() }))
 }
 
 #[cfg(test)]

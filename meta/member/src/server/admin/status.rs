@@ -112,6 +112,7 @@ async fn of(
     let mut found = [serving.counters.news(), serving.servers.news(), found, of_backups].concat();
     found.extend(problems::unresolved(&status, serving.servers.names().failures()));
     found.extend(serving.certificates.problems(member.id, &status));
+    found.extend(serving.clocks.problems(&status));
     let problems = problems::of(&status, found, troubles);
     Ok(with_problems(status, problems))
 }

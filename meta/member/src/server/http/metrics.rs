@@ -93,6 +93,7 @@ async fn write_member(page: &mut Page, serving: &Serving) -> Result<(), Gone> {
     write_servers(page, &counts, &serving.servers.facts());
     if status.role == raft::Role::Leader {
         write_survival(page, survival::now(serving).await?.as_ref());
+        serving.clocks.write(page);
         move_metrics::write(page, &serving.servers.moves());
         let kinds = serving.links.cross_slots();
         serving.node.read_stale(|state| Refused::of(state.data(), kinds)).await?.write(page);

@@ -151,6 +151,11 @@ impl Links {
         self.registry.processes()
     }
 
+    /// The clock of each connected proxy, by its token.
+    pub(super) fn clocks(&self) -> BTreeMap<String, codis_service::clock::Reading> {
+        self.registry.clocks()
+    }
+
     /// Whether the proxy's stream to this member is open, and the time and content of its last
     /// counters (0 for never).
     pub(super) fn seen(&self, token: &str) -> (bool, u64, Option<Stats>) {

@@ -12,6 +12,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
 use codis_raft::node::unix_ms;
+use codis_service::clock::Reading;
 
 /// How many orders may wait for a proxy's stream: those of an operator, and those of backups.
 const ORDERS_MAX: usize = 4;
@@ -33,6 +34,8 @@ struct Inner {
     orders: BTreeMap<u64, oneshot::Sender<Done>>,
     /// The last counters of each proxy, and when they arrived.
     stats: BTreeMap<String, (u64, Stats)>,
+    /// The last two readings of each proxy's clock.
+    clocks: BTreeMap<String, [Option<Reading>; 2]>,
     failures: super::failures::Failures,
 }
 
@@ -181,7 +184,9 @@ impl Registry {
 
     /// Stores a proxy's counters.
     pub(super) fn count_up(&self, token: &str, stats: Stats) {
-        let Inner { stats: all, failures, .. } = &mut *self.inner.lock();
+        let Inner { stats: all, failures, clocks, .. } = &mut *self.inner.lock();
+        let readings = clocks.entry(token.to_owned()).or_default();
+        *readings = [readings[1], Reading::of(stats.clock_unix_ms)];
         let before = all.get(token).map_or(&[][..], |(_, before)| &before.cross_slots);
         failures.add(before, &stats.cross_slots);
         all.insert(token.to_owned(), (unix_ms(), stats));
@@ -260,6 +265,14 @@ impl Registry {
         self.inner.lock().streams.iter().map(entry).collect()
     }
 
+    /// The clock of each connected proxy, by its token. A late report only seems to be behind.
+    pub(super) fn clocks(&self) -> BTreeMap<String, Reading> {
+        let Inner { streams, clocks, .. } = &*self.inner.lock();
+        let latest =
+            |token: &String| Some((token.clone(), clocks.get(token)?.iter().max().copied()??));
+        streams.keys().filter_map(latest).collect()
+    }
+
     /// Whether the proxy has a stream, or is about to.
     pub(super) fn expects(&self, token: &str) -> bool {
         let inner = self.inner.lock();
@@ -268,7 +281,9 @@ impl Registry {
 
     /// Deletes the counters of all proxies that are not `known`.
     pub(super) fn keep_stats(&self, known: impl Fn(&str) -> bool) {
-        self.inner.lock().stats.retain(|token, _| known(token));
+        let Inner { stats, clocks, .. } = &mut *self.inner.lock();
+        stats.retain(|token, _| known(token));
+        clocks.retain(|token, _| known(token));
     }
 }
 

@@ -66,22 +66,28 @@ impl<'a> Election<'a> {
         self.has_confirmed(data).map(|()| successor)
     }
 
-    /// Steps 2 to 5, if possible without the replicas that are too small.
+    /// Steps 2 to 5, if possible without the replicas that would evict keys, or expire them early.
     fn select_with_room(&self) -> Option<(Successor, &'a Observation)> {
         let eligible = self.eligible();
-        let large = Vec::from_iter(eligible.iter().copied().filter(|it| !self.is_too_small(it.1)));
-        self.select(&large)
+        let keeps_keys = |it: &Entry<'a>| {
+            !self.is_too_small(it.1)
+                && !self.references().any(|other| it.1.clock_ahead_of(other).is_some())
+        };
+        self.select(&Vec::from_iter(eligible.iter().copied().filter(keeps_keys)))
             .filter(|(successor, data)| {
                 successor.loss.is_none() && self.has_confirmed(data).is_ok()
             })
             .or_else(|| self.select(&eligible))
     }
 
-    /// A leader that has never seen the master compares the replicas with each other.
-    fn is_too_small(&self, seen: &Observation) -> bool {
+    /// The master. A leader that has never seen it compares the replicas with each other.
+    fn references(&self) -> impl Iterator<Item = &Observation> {
         let knows_master = self.releases.iter().any(|it| it.is_master());
-        let mut others = self.releases.iter().filter(|it| it.is_master() || !knows_master);
-        others.any(|other| seen.is_too_small_beside(other))
+        self.releases.iter().copied().filter(move |it| it.is_master() || !knows_master)
+    }
+
+    fn is_too_small(&self, seen: &Observation) -> bool {
+        self.references().any(|other| seen.is_too_small_beside(other))
     }
 
     fn eligible(&self) -> Vec<Entry<'a>> {

@@ -153,6 +153,17 @@ fn a_replica_that_would_evict_keys_is_the_last_resort_and_no_donor() {
 }
 
 #[test]
+fn a_replica_whose_clock_is_ahead_is_the_last_resort() {
+    let ahead = at("ahead", 7, 50, "server_time_usec:4600000000");
+    let ahead = Candidate { datacenter: "here".to_owned(), ..ahead };
+    assert_eq!(
+        chosen(&[ahead.clone(), at("right", 7, 50, "server_time_usec:1000000000")]),
+        "right"
+    );
+    assert_eq!(chosen(&[ahead]), "ahead");
+}
+
+#[test]
 fn a_replica_whose_tick_was_evicted_is_judged_by_its_history() {
     let evicted = |address, offset| at(address, 0, offset, "db0:keys=9");
     let ticking = at("t", 7, 50, "db0:keys=9");
