@@ -15,7 +15,7 @@ set -euo pipefail
 [ -z "${OF:-}" ] || OF=$(realpath "$OF")
 cd "$(dirname "$0")/.."
 
-scripts/install.sh ip=iproute2 tc=iproute2
+scripts/install.sh ip=iproute2 tc=iproute2 faketime=faketime
 scripts/need-rust.sh
 scripts/servers.sh install
 

@@ -3,6 +3,7 @@
 //! with the record of the [`transfers`].
 
 use crate::clients::{Clients, Session};
+use crate::clocks;
 use crate::cluster::{Cluster, last_lines, say};
 use crate::distance;
 use crate::draw::{Disk, Fault, Victim};
@@ -104,6 +105,7 @@ impl Backup {
         for victim in victims {
             let (from_ms, before) = (unix_ms(), operator::heal(cluster, clients)?);
             clients.resume();
+            clocks::step(cluster, rng);
             sleep(Duration::from_millis(rng.u64(1000..2000)));
             let (gid, status) = (rng.u64(1..=2), &before.status);
             let is_alone = status.group(gid).servers.len() == 1 || cluster.setup.config_renamed;
@@ -178,15 +180,18 @@ fn compare(cluster: &Cluster, pairs: &[Pair], moment_ms: u64, losses: &[Lost]) -
     let read = session.call(&["MGET"].into_iter().chain(keys).collect::<Vec<_>>());
     let read = read.map_err(|error| Rule::Heals.broken(error))?;
     // While one group has all slots, writes go on until the leader's question has reached it.
-    let until_ms = moment_ms + 2 * distance::delay(&cluster.setup).as_millis() as u64;
+    let error_ms = clocks::label_error_ms(&cluster.setup);
+    let until_ms = moment_ms + error_ms + 2 * distance::delay(&cluster.setup).as_millis() as u64;
     for (pair, values) in pairs.iter().zip(read.items().chunks(2)) {
         let amount = |at: usize| match values[at].is_null() {
             true => 0,
             false => values[at].text().parse().unwrap_or(i64::MAX),
         };
-        let may_have_lost =
-            losses.iter().any(|lost| lost.after_ms <= moment_ms && pair.is_during(lost.written));
-        let checked = pair.check([amount(0), amount(1)], [moment_ms, until_ms], may_have_lost);
+        let may_have_lost = losses
+            .iter()
+            .any(|lost| lost.after_ms <= moment_ms + error_ms && pair.is_during(lost.written));
+        let checked =
+            pair.check([amount(0), amount(1)], [moment_ms - error_ms, until_ms], may_have_lost);
         checked.map_err(|how| Rule::Backups.broken(format!("at {moment_ms}, {how}")))?;
     }
     say(&format!("the restore of {moment_ms} is right"));

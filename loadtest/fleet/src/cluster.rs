@@ -1,7 +1,8 @@
 //! The servers, members and proxies of one seed, each on its own host.
 
+use crate::clocks;
 use crate::distance;
-use crate::draw::{Naming, Place, Replication, Setup};
+use crate::draw::{Naming, Place, Replication, Setup, Victim};
 use crate::releases::{Installed, Release};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::{PASSWORD, Server};
@@ -72,8 +73,9 @@ impl Cluster {
             let name = format!("{program}-{}", host.ip());
             Site { folder: Some(folder.join(&name)), name, host: Some(host) }
         };
-        let hosts: Vec<_> =
-            (0..setup.members).map(|_| Arc::new(distance::host(&network, setup))).collect();
+        let hosts: Vec<_> = (0..setup.members)
+            .map(|it| Arc::new(clocks::host(&network, setup, Victim::Leader, it)))
+            .collect();
         let mut founders = MemberOptions::founders_on(&programs.join("codis-meta"), &hosts);
         for (member, host) in founders.iter_mut().zip(hosts) {
             (member.product, member.site) = (PRODUCT.to_owned(), site("codis-meta", host));
@@ -107,10 +109,13 @@ impl Cluster {
             }
         }
         cluster.form_groups(&product)?;
-        let proxies = [(); PROXIES].map(|()| ProxyOptions {
+        let proxies: [_; PROXIES] = std::array::from_fn(|number| ProxyOptions {
             product: PRODUCT.to_owned(),
             ports: Some((PROXY_PORT, PROXY_ADMIN_PORT)),
-            site: site("codis-proxy", Arc::new(distance::host(&cluster.network, setup))),
+            site: site(
+                "codis-proxy",
+                Arc::new(clocks::host(&cluster.network, setup, Victim::Proxy, number)),
+            ),
             ..product.proxy_options(&programs.join("codis-proxy")).shards(1)
         });
         product.try_add_proxies(&proxies).unwrap_or_else(ClusterError::panic::<()>);

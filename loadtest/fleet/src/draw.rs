@@ -132,6 +132,8 @@ pub(crate) struct Setup {
     pub(crate) extras: Extras,
     /// `None` if all machines are in one place.
     pub(crate) regions: Option<Regions>,
+    /// The first member or the first proxy has a clock that steps.
+    pub(crate) wrong_clock: Option<Victim>,
 }
 
 /// Each machine is in one of three regions. Clients and the operator are near to all.
@@ -322,6 +324,8 @@ pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
     }
     configure(&mut Rng::with_seed(!seed), &mut setup);
     setup.regions = regions(&mut Rng::with_seed(seed.rotate_left(32) ^ 3));
+    let clocks = [(3, None), (3, Some(Victim::Leader)), (1, Some(Victim::Proxy))];
+    setup.wrong_clock = weighted(&mut Rng::with_seed(seed.rotate_left(32) ^ 4), &clocks);
     let (fault, during, fault_after) = Default::default();
     let operation = Some(Operation::Promote);
     let promotion = Episode { operation, fault, during, fault_after, choices: seed };
@@ -456,6 +460,7 @@ fn setup(rng: &mut Rng) -> Setup {
         naming: Naming::Ip,
         extras: Extras::default(),
         regions: None,
+        wrong_clock: None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::backups::{self, Backup};
 use crate::clients::{Clients, Session};
+use crate::clocks;
 use crate::cluster::{Cluster, kill, relaunch, say};
 use crate::distance;
 use crate::draw::{
@@ -177,6 +178,7 @@ impl History {
             self.clients.load_collections();
         }
         distance::begin(&self.cluster, moves);
+        clocks::step(&self.cluster, &mut Rng::with_seed(!episode.choices ^ 1));
         self.clients.resume();
         sleep(Duration::from_millis(rng.u64(300..1200)));
         let groups = choose_groups(&self.healed.status, episode, rng);

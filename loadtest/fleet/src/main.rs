@@ -12,6 +12,7 @@
 
 mod backups;
 mod clients;
+mod clocks;
 mod cluster;
 mod distance;
 mod draw;
@@ -43,7 +44,7 @@ mod values;
 mod watchdog;
 
 use clap::Parser;
-use codis_testbed::{Network, Sandbox, beside, not_tested};
+use codis_testbed::{FakeClock, Network, Sandbox, beside, not_tested};
 use draw::{NameFault, Plan};
 use parking_lot::Mutex;
 use releases::{Installed, Release};
@@ -157,6 +158,10 @@ fn run_inside(options: &Options, installed: &Installed) -> bool {
             println!("all machines are in one place, because {reason}");
             plan.setup.regions = None;
         }
+        plan.setup.wrong_clock.take_if(|_| FakeClock::new().is_err());
+        if plan.setup.wrong_clock.is_some() {
+            FakeClock::prepare_sandbox();
+        }
         println!("{plan}");
         let history = history::run(&plan, installed, &programs, (Rc::clone(&network), &folder));
         history.and_then(|summary| match options.seed % 4 {
@@ -185,8 +190,9 @@ fn run_all(options: &Options, installed: &Installed) -> bool {
     for release in installed.missing() {
         lacks(&format!("{release} is not installed; run scripts/servers.sh install"));
     }
-    if let Err(reason) = Network::check_regions() {
-        lacks(&format!("no machine can be far away: {reason}"));
+    let missing = [Network::check_regions(), FakeClock::new().map(drop)];
+    for reason in missing.into_iter().filter_map(Result::err) {
+        lacks(&reason);
         if !options.skip_missing {
             return false;
         }

@@ -1,7 +1,7 @@
 //! Emulated machines, and the cables between them.
 
 use crate::sandbox::{ip, run};
-use crate::{Process, eventually, long_cable};
+use crate::{FakeClock, Process, eventually, long_cable};
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -39,6 +39,8 @@ pub struct Host {
     /// Keeps the namespace alive. Its process id identifies the namespace.
     holder: Process,
     regions: Option<Arc<Mutex<Regions>>>,
+    /// Its programs see this clock, instead of the machine's.
+    pub clock: Option<FakeClock>,
 }
 
 impl Network {
@@ -102,7 +104,7 @@ impl Host {
     fn connect(number: u8, regions: Option<Arc<Mutex<Regions>>>) -> Self {
         let sleep = ["--net", "sleep", "infinity"].map(str::to_owned);
         let holder = Process::start(Path::new("unshare"), &sleep, Path::new("/dev/null"));
-        let host = Host { number, holder, regions };
+        let host = Host { number, holder, regions, clock: None };
         eventually("the host's namespace is there", || host.is_apart());
         let (cable, id, address) = (host.cable(), host.holder.id(), host.ip());
         let card = format!("name eth0 address 02:77:00:00:00:{number:02x}");
@@ -134,7 +136,8 @@ impl Host {
 
     /// Ends [`Host::power_off`]. It has the same addresses, and knows none of its connections.
     pub fn power_on(&mut self) {
-        *self = Self::connect(self.number, self.regions.clone());
+        *self =
+            Self { clock: self.clock.take(), ..Self::connect(self.number, self.regions.clone()) };
     }
 
     /// Moves it from region 0 to another one. See [`Network::allow_regions`].
@@ -151,7 +154,9 @@ impl Host {
     /// The command line to run `program` on this host.
     #[must_use]
     pub fn command(&self, program: &Path, args: &[String]) -> (PathBuf, Vec<String>) {
-        let mut all = vec![self.namespace(), "--".to_owned(), program.display().to_string()];
+        let mut all = vec![self.namespace(), "--".to_owned()];
+        all.extend(self.clock.iter().flat_map(FakeClock::prefix));
+        all.push(program.display().to_string());
         all.extend_from_slice(args);
         (PathBuf::from("nsenter"), all)
     }
