@@ -471,6 +471,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="CodisBackupLags"}', value: 1}
           - {labels: '{alertname="CodisBackupOverdue"}', value: 1}
+  - name: CodisClockOff
+    interval: 30s
+    input_series:
+      - *member
+      - *proxy
+      - {series: 'codis_meta_clock_offset_seconds{program="server",address="a:1"}', values: '-1+0x9 -60+0x60'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="CodisClockOff"}', value: 1}
   - name: CodisCertificateExpires
     interval: 30s
     input_series:

@@ -1,4 +1,5 @@
-//! Measures how long clients wait for a change of master if machines are far apart. Prints Markdown.
+//! Measures how long clients wait for a change of master if machines are far apart. Prints
+//! Markdown.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 use clap::Parser;

@@ -17,8 +17,8 @@ const AGREEMENT_LASTS: Duration = Duration::from_secs(10);
 
 static AGREED: RwLock<Option<(Agreement, Instant)>> = RwLock::new(None);
 
-/// What a clock has shown. Readings from different moments can be compared, because each is the time
-/// of its clock at the same point of this process's monotonic clock.
+/// What a clock has shown. Readings from different moments can be compared, because each is the
+/// time of its clock at the same point of this process's monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reading(i64);
 
@@ -88,9 +88,9 @@ pub fn agree_on(agreement: Option<Agreement>) {
     *AGREED.write() = agreement.map(|agreement| (agreement, Instant::now()));
 }
 
-/// The time of most hosts, or of most processes if the hosts are tied. `None` if these are tied too,
-/// or if only one process has that time. `all` has the host of each process, and its reading unless
-/// it is silent.
+/// The time of most hosts, or of most processes if the hosts are tied. `None` if these are tied
+/// too, or if only one process has that time. `all` has the host of each process, and its reading
+/// unless it is silent.
 #[must_use]
 pub fn majority(all: &[(&str, Option<Reading>)]) -> Option<Agreement> {
     let mut readings = Vec::from_iter(all.iter().filter_map(|(host, it)| Some(((*it)?, *host))));

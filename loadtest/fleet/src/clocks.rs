@@ -9,11 +9,12 @@ use fastrand::Rng;
 /// From two minutes to a year, in seconds.
 const OFFSETS_S: [i64; 7] = [0, 120, -120, 3600, -3600, 31_536_000, -31_536_000];
 
-/// How far the time of a moment may be off if the leader takes it from other machines. Their answers
-/// are late on a busy machine.
+/// How far the time of a moment may be off if the leader takes it from other machines. Their
+/// answers are late on a busy machine.
 const LABEL_ERROR_MS: u64 = 500;
 
-/// Connects the machine of the member or proxy with this number. The first one may have such a clock.
+/// Connects the machine of the member or proxy with this number. The first one may have such a
+/// clock.
 pub(crate) fn host(network: &Network, setup: &Setup, kind: Victim, number: usize) -> Host {
     let mut host = distance::host(network, setup);
     if number == 0 && setup.wrong_clock == Some(kind) {

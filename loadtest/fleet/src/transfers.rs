@@ -38,7 +38,8 @@ impl Pair {
         self.times.iter().any(|(sent, acknowledged)| *acknowledged >= from && *sent <= until)
     }
 
-    /// Checks the amounts at a moment, which is between two times. With `may_have_lost`, Redis itself may have lost writes.
+    /// Checks the amounts at a moment, which is between two times. With `may_have_lost`, Redis
+    /// itself may have lost writes.
     pub(crate) fn check(
         &self,
         amounts: [i64; 2],

@@ -27,8 +27,8 @@ impl FakeClock {
         Ok(clock)
     }
 
-    /// Gives a [`Sandbox`](crate::Sandbox) its own shared memory. A process that is killed leaves the
-    /// library's files there, with which a later one with its id would not start.
+    /// Gives a [`Sandbox`](crate::Sandbox) its own shared memory. A process that is killed leaves
+    /// the library's files there, with which a later one with its id would not start.
     pub fn prepare_sandbox() {
         run(Command::new("mount").args(["-t", "tmpfs", "codis", "/dev/shm"]));
     }

@@ -70,8 +70,8 @@ pub(crate) fn snapshot(group: u32, unix_ms: u64) -> String {
 }
 
 /// A stretch in which the times of marks only rise. Each term of a leader begins one, and so does a
-/// clock that is set back. Of two marks, the one in the later timeline is newer, whatever their times
-/// are. Writers before cluster version 6 all have the first timeline.
+/// clock that is set back. Of two marks, the one in the later timeline is newer, whatever their
+/// times are. Writers before cluster version 6 all have the first timeline.
 ///
 /// The number of a writer has a set bit, the term, how often the clock was set back in it, and a
 /// count of the writers in that timeline.

@@ -19,8 +19,8 @@ use crate::server::ServerError;
 /// requests in flight, the way back and the commit. One more is spare.
 const ACKNOWLEDGEMENT_ROUND_TRIPS: u32 = 4;
 
-/// A promotion needs 8 round trips until it names the new master. New connections and the rewrite of
-/// a configuration file double that.
+/// A promotion needs 8 round trips until it names the new master. New connections and the rewrite
+/// of a configuration file double that.
 const PROMOTION_ROUND_TRIPS: u32 = 24;
 
 /// A replica needs 6 round trips until it has its link to a new master, or twice as many if it must

@@ -806,8 +806,8 @@ pub struct BackupSchedule {
     /// When the schedule was set. The leader fills it in.
     #[prost(uint64, tag = "5")]
     pub since_unix_ms: u64,
-    /// It comes from a backup of the topology, and may be outdated. No backup expires until an operator
-    /// sets a schedule. The leader fills it in, since cluster version 6.
+    /// It comes from a backup of the topology, and may be outdated. No backup expires until an
+    /// operator sets a schedule. The leader fills it in, since cluster version 6.
     #[prost(bool, tag = "6")]
     pub is_restored: bool,
 }

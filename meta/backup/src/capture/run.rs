@@ -252,8 +252,8 @@ impl Run {
         }
     }
 
-    /// Waits until another snapshot may begin. The result holds that turn until `ended`. If the store
-    /// fails meanwhile, series in other stores need not wait.
+    /// Waits until another snapshot may begin. The result holds that turn until `ended`. If the
+    /// store fails meanwhile, series in other stores need not wait.
     pub(super) async fn take_turn(
         &self,
         mut ended: oneshot::Receiver<()>,

@@ -33,8 +33,8 @@ impl Timelines {
         Self { term, known: Mutex::default() }
     }
 
-    /// The present one. It changes when the clock has been set back, and when the cluster version first
-    /// allows timelines.
+    /// The present one. It changes when the clock has been set back, and when the cluster version
+    /// first allows timelines.
     pub(super) fn now(&self, view: &View) -> Timeline {
         self.at(
             view.terms_before.map_or(0, |before| before.saturating_add(self.term)),

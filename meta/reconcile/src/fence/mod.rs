@@ -55,8 +55,8 @@ pub(crate) fn up_to_date(state: &pb::State, epoch: u64) -> BTreeSet<u64> {
 }
 
 /// Shuts every process that has not acknowledged `epoch` out of the masters of `groups`, including
-/// unknown processes. The `next` step begins when they are out, right after the proposal that records
-/// that. So both are committed together.
+/// unknown processes. The `next` step begins when they are out, right after the proposal that
+/// records that. So both are committed together.
 pub(crate) async fn fence<M: Member, S: Servers>(
     member: &M,
     servers: &S,

@@ -324,8 +324,8 @@ pub trait Masters: Servers {
     fn raise_fence_copy(&self, address: &str, fence: u64) -> impl Reply<()>;
 
     /// Writes `order` on a master, and then keeps it from adding to its replication stream until it
-    /// is resumed or made to follow. It runs no write and no script meanwhile, for at most `length`.
-    /// Returns whether it could be stopped. Fails if it has a newer order.
+    /// is resumed or made to follow. It runs no write and no script meanwhile, for at most
+    /// `length`. Returns whether it could be stopped. Fails if it has a newer order.
     fn stop_stream(&self, address: &str, order: u64, length: Duration) -> impl Reply<bool>;
 
     /// Undoes [`Masters::stop_stream`].
@@ -343,7 +343,8 @@ pub trait Masters: Servers {
 
     /// Lets replicas and proxies use a group's master in this run. It creates the user that
     /// replicas follow as. It also writes the run id and the group beside the fence, and raises the
-    /// marks. Fails if the server has been restarted since, or is to get an order and has a newer one.
+    /// marks. Fails if the server has been restarted since, or is to get an order and has a newer
+    /// one.
     fn admit(&self, address: &str, run: (&str, u32), marks: Marks) -> impl Reply<()>;
 
     /// Ends a replica's link to its master, and prevents it from reconnecting until it is made to
