@@ -57,6 +57,17 @@ pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refu
         "another create, scale or apply has begun since this one was planned: plan it again".into()
     })?;
     check(data, &goal)?;
+    // The steps of the running goal go on while the next one is planned.
+    let has_joined_another = |join: &&pb::goal::Join| {
+        groups::find(data, &join.address).is_some_and(|(group, _)| group != join.group)
+            && goal.leaves.iter().all(|leave| leave.address != join.address)
+    };
+    if let Some(join) =
+        goal.joins.iter().find(has_joined_another).filter(|_| data.version >= version::V6)
+    {
+        let message = format!("{} has joined another group meanwhile: plan it again", join.address);
+        return Err(Refusal::new(Code::EpochConflict, message));
+    }
     let originals = change.originals.clone().filter(|_| data.version >= version::V5);
     if let Some(pb::Originals { settings, server_settings }) = &originals {
         check_settings(data, settings, server_settings)?;

@@ -217,3 +217,12 @@ fn the_page_of_operations_has_every_kind_and_every_pair() {
     }
     assert_eq!(page, wanted, "run `make operations`");
 }
+
+#[test]
+fn a_plan_is_made_again_if_one_of_its_servers_has_joined_another_group() {
+    let mut cluster = Cluster::with_groups(2);
+    let join = |group| pb::goal::Join { address: address(1, 2), group };
+    let plan = |group| goal(pb::Goal { joins: vec![join(group)], ..Default::default() });
+    cluster.refused(pb::RefusalCode::EpochConflict, plan(2));
+    cluster.ok(plan(1));
+}
