@@ -29,7 +29,10 @@ fn a_loss_outlasts_restarts_of_the_server_and_the_leader_until_it_is_acknowledge
     let admin = &cluster.admin;
     assert_eq!(problem(admin, "RestartLostAll")["severity"], "SEVERITY_RISK");
     eventually("it is admitted", || server.client().run("EXISTS __codis_tick__").integer() == 1);
-    server.restart_with(Some(&server.snapshot()));
+    let (snapshot, tick) = (server.snapshot(), || server.client().run("GET __codis_tick__"));
+    let saved = tick();
+    eventually("its snapshot is old", || tick() != saved);
+    server.restart_with(Some(&snapshot));
     eventually("that is listed too", || items(&json(admin, "loss list")["losses"]).len() == 2);
     cluster.group.members[0].restart();
     let advice = problem(admin, "RestartLostAll")["details"][0]["text"].to_string();
