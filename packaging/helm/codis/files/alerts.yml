@@ -346,6 +346,16 @@ groups:
           description: Renew its file, which is then read again. Lower the 14 days for short-lived certificates.
           runbook_url: docs/operating/security.md#renewing-certificates
 
+      - alert: CodisClockOff
+        expr: abs(codis_meta_clock_offset_seconds) > 2
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The clock of the {{ $labels.program }} {{ $labels.address }} differs from most others
+          description: Synchronise it. A server whose clock is ahead expires keys early as the master.
+          runbook_url: docs/operating/machines.md#clocks
+
       - alert: CodisLogLinesLost
         expr: increase(codis_log_lines_lost_total[10m]) > 0
         labels:
