@@ -165,8 +165,12 @@ pub(super) fn overdue_since(status: &api::BackupStatus) -> Option<u64> {
     let every_ms = schedule.every_s * 1000;
     let due_ms = last.map_or(0, |last| last.unix_ms + every_ms).max(schedule.since_unix_ms);
     let has_trouble = status.scheduled.as_ref().is_some_and(|work| !work.trouble.is_empty());
-    let grace_ms = if has_trouble { 0 } else { every_ms };
-    (unix_ms() > due_ms + grace_ms.max(GRACE_MS_MIN)).then_some(due_ms)
+    let (grace_ms, now_ms) = (if has_trouble { 0 } else { every_ms }, unix_ms());
+    // A backup with a time in the future must not hide that later ones fail.
+    if has_trouble && due_ms > now_ms + every_ms + GRACE_MS_MIN {
+        return Some(now_ms);
+    }
+    (now_ms > due_ms + grace_ms.max(GRACE_MS_MIN)).then_some(due_ms)
 }
 
 impl Product for Leader {

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use codis_problems::{Problem, Severity, problem};
 use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Job, JobError, Node, Wake};
-use codis_reconcile::{Operations, Polled};
+use codis_reconcile::{Observation, Operations, Polled};
 use codis_service::address::host_port;
 use codis_service::clock::{self, Reading, TOLERANCE_MS};
 use codis_service::exposition::{Kind::Gauge, Page};
@@ -102,6 +103,39 @@ impl Job for CompareClocks {
     }
 }
 
+fn problems(offsets: &[Offset], compatibility: Compatibility) -> Vec<Problem> {
+    let mut machines = BTreeMap::<_, Vec<&Offset>>::new();
+    for one in offsets.iter().filter(|one| one.ms.abs() > TOLERANCE_MS) {
+        machines.entry((host_of(&one.address), one.ms > 0)).or_default().push(one);
+    }
+    let problem = |all: Vec<&Offset>| {
+        let names = all.iter().take(NAMED_MAX).map(|one| one.address.as_str());
+        let more = (all.len() > NAMED_MAX).then_some("...");
+        let addresses = Vec::from_iter(names.chain(more)).join(", ");
+        let seconds = format!("{:+.0}", all[0].ms as f64 / 1e3);
+        let mut problem = problem!(ClockOff { addresses, seconds });
+        if !compatibility.guards_clocks() {
+            problem.set_severity(Severity::Note);
+        }
+        problem
+    };
+    machines.into_values().map(problem).collect()
+}
+
+/// The notes of a plan that leads to the state `after`, for its servers whose clocks are off.
+pub(super) fn of_plan<'a>(
+    after: &pb::State,
+    seen: impl Fn(&str) -> Option<&'a Observation>,
+) -> Vec<Problem> {
+    let Some(right) = clock::agreed() else { return Vec::new() };
+    let offset = |server: &pb::Server| {
+        let ms = seen(&server.address)?.clock?.ahead_of(right.reading);
+        Some(Offset { program: "server", address: server.address.clone(), ms })
+    };
+    let servers = after.groups.values().flat_map(|group| &group.servers);
+    problems(&Vec::from_iter(servers.filter_map(offset)), Compatibility::of(after))
+}
+
 impl Clocks {
     /// Records the clock of another member, or that it is unknown.
     pub(super) fn note_member(&self, id: u64, reading: Option<Reading>) {
@@ -112,22 +146,7 @@ impl Clocks {
 
     /// One problem for each machine whose clock is off.
     pub(super) fn problems(&self, status: &api::Status) -> Vec<Problem> {
-        let (offsets, mut machines) = (self.offsets.lock(), BTreeMap::<_, Vec<&Offset>>::new());
-        for one in offsets.iter().filter(|one| one.ms.abs() > TOLERANCE_MS) {
-            machines.entry((host_of(&one.address), one.ms > 0)).or_default().push(one);
-        }
-        let problem = |all: Vec<&Offset>| {
-            let names = all.iter().take(NAMED_MAX).map(|one| one.address.as_str());
-            let more = (all.len() > NAMED_MAX).then_some("...");
-            let addresses = Vec::from_iter(names.chain(more)).join(", ");
-            let seconds = format!("{:+.0}", all[0].ms as f64 / 1e3);
-            let mut problem = problem!(ClockOff { addresses, seconds });
-            if !Compatibility::of_status(status).guards_clocks() {
-                problem.set_severity(Severity::Note);
-            }
-            problem
-        };
-        machines.into_values().map(problem).collect()
+        problems(&self.offsets.lock(), Compatibility::of_status(status))
     }
 
     pub(super) fn write(&self, page: &mut Page) {

@@ -2,6 +2,7 @@
 
 use codis_problems::Problem;
 use codis_proto::admin::v1::ServerFacts;
+use tokio::time::Instant;
 
 use super::findings::Finding;
 use super::{Observation, ServerError};
@@ -22,6 +23,8 @@ pub struct Polled {
     pub last: Observation,
     /// Why it has not answered the latest poll.
     pub error: Option<ServerError>,
+    /// Since when the polls of a server in a group have failed.
+    pub down_since: Option<Instant>,
     /// `None` for a master, and for a replica that cannot be compared with its master.
     pub lag: Option<Lag>,
     /// The error, or else what keeps it from serving well.

@@ -170,7 +170,8 @@ pub(super) async fn check_moves(
         let facts = |address: &str| poll.get(address).map(|polled| &polled.last);
         let lessened = survival::lessened((data, &after), &facts, &Machines::polled(&poll));
         let modules = indexes::module_notes(&indexes::moved(data, &after), &poll);
-        let risks: Vec<_> = lessened.into_iter().chain(modules).collect();
+        let clocks = crate::server::clocks::of_plan(&after, facts);
+        let risks: Vec<_> = lessened.into_iter().chain(modules).chain(clocks).collect();
         Ok::<_, Refusal>((
             data.clone(),
             groups_after_moves(&after),

@@ -13,13 +13,13 @@ use tonic::{Request, Status};
 
 use super::room::{Capacity, Forecast, Moves};
 use super::{change, cross_slot, groups};
-use crate::server::refused;
 use crate::server::serving::Serving;
 use crate::server::shape::plan::{self, Planned};
 use crate::server::shape::wanted::{self, Wanted};
 use crate::server::shape::world::{Condition, Looks};
 use crate::server::shape::zones;
 use crate::server::survival::Surroundings;
+use crate::server::{clocks, refused};
 
 /// How many servers are examined at a time.
 const EXAMINED_MAX: usize = 64;
@@ -187,9 +187,10 @@ async fn plan_once(
             let unchecked = cross_slot::unchecked_code(serving, &data);
             risks.extend(unchecked.filter(|it| !risks.contains(it)));
         }
+        let seen = |address: &str| plan::last_seen(&facts, &looks, address);
+        risks.extend(clocks::of_plan(&after, seen));
         plan = api::ShapePlan { refused, ..plan }.with_notes(notes).with_notes(risks);
-        plan.survival = surroundings
-            .survival_after(&after, &|address| plan::last_seen(&facts, &looks, address));
+        plan.survival = surroundings.survival_after(&after, &seen);
         plan.obstacles.extend(refused_setting(serving, &goal).await);
         check_memory(serving, (&data, &after), &goal, &mut plan).await;
         plan.change.take_if(|_| !plan.obstacles.is_empty());

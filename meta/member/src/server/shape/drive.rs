@@ -7,7 +7,7 @@ use api::admin_server::Admin as _;
 use codis_problems::problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_raft::node::{ChangeError, Job, JobError, Wake, unix_ms};
+use codis_raft::node::{ChangeError, Job, JobError, Wake};
 use codis_reconcile::{Machines, Reset};
 use codis_state::{State, goal};
 use futures_util::future::join_all;
@@ -123,7 +123,7 @@ async fn pass(
     let shunned = memory.shunned.keys().cloned().collect();
     let machines = &Machines::polled(&facts).with(&looks);
     let (facts, looks, shunned) = (&*facts, &looks, &shunned);
-    let world = World { data, facts, looks, machines, shunned, unix_ms: unix_ms() };
+    let world = World { data, facts, looks, machines, shunned, now };
 
     let mut syncs = SyncBudget::of(&world);
     let mut healing = heal::next(&world, &overdue, &mut syncs);

@@ -8,6 +8,7 @@ use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Machines, Observation, Polled, Reset, only_copy};
 use codis_state::goal;
 use pb::command::Change;
+use tokio::time::Instant;
 
 /// How many syncs may run in groups with slots. Each makes a master fork and send all its data.
 const SYNCS_MAX: usize = 3;
@@ -29,7 +30,7 @@ pub(super) struct World<'a> {
     pub(super) machines: &'a Machines,
     /// Spares that a group has refused lately.
     pub(super) shunned: &'a BTreeSet<String>,
-    pub(super) unix_ms: u64,
+    pub(super) now: Instant,
 }
 
 /// Something for the leader to do.
@@ -137,9 +138,8 @@ impl<'a> World<'a> {
 
     /// For how many milliseconds this leader has had no answer from a server of a group.
     pub(super) fn down_ms(&self, address: &str) -> Option<u64> {
-        let polled = self.facts.get(address).filter(|polled| polled.error.is_some())?;
-        let since = polled.problem.as_ref()?.since_unix_ms.max(polled.last.unix_ms);
-        Some(self.unix_ms.saturating_sub(since))
+        let since = self.facts.get(address)?.down_since?;
+        Some(self.now.saturating_duration_since(since).as_millis() as u64)
     }
 
     /// The group's master, if it serves and is not being changed.

@@ -284,7 +284,8 @@ async fn poll<M: Member, S: Masters>(
             let role = role(*address == group.master.address);
             let problem = Some(problems::failure(role, address, group.id, &error));
             let before = facts.poll.get(address).cloned().unwrap_or_default();
-            Polled { error: Some(error), problem, ..before }
+            let down_since = before.down_since.or(Some(Instant::now()));
+            Polled { error: Some(error), down_since, problem, ..before }
         }
         None => unreachable!("its answer was added above"),
     };

@@ -172,7 +172,7 @@ impl Fleet {
             let (none, (facts, looks)) = (BTreeSet::new(), self.seen());
             let (data, machines) = (&self.data, &Machines::default());
             let world =
-                World { data, facts: &facts, looks: &looks, machines, shunned: &none, unix_ms: 0 };
+                World { data, facts: &facts, looks: &looks, machines, shunned: &none, now: at(0) };
             let goal = goal::running(data).expect("it is set");
             let next = steps::next(&world, goal, &mut SyncBudget::of(&world));
             if next.steps.is_empty() {
@@ -387,12 +387,11 @@ fn pass(fleet: &Fleet, dead: &str) -> (Vec<Step>, Vec<String>) {
     for (address, polled) in facts.iter_mut().filter(|it| machine(it.0) == dead) {
         polled.error =
             Some(ServerError::Silent { address: address.clone(), why: Reason::quote("") });
-        (polled.problem, polled.last.unix_ms) =
-            (Some(problem!(SpareSilent { server: address })), 0);
+        polled.down_since = Some(at(0));
     }
     let (data, machines) = (&fleet.data, &Machines::default());
     let world =
-        World { data, facts: &facts, looks: &looks, machines, shunned: &none, unix_ms: MINUTE_MS };
+        World { data, facts: &facts, looks: &looks, machines, shunned: &none, now: at(MINUTE_MS) };
     let next =
         steps::next(&world, goal::running(data).expect("it is set"), &mut SyncBudget::of(&world));
     (next.steps, next.problems.into_iter().map(|it| it.code).collect())

@@ -1,12 +1,15 @@
 mod fleets;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+use std::time::Duration;
 
-use codis_problems::{Problem, Reason, problem};
+use codis_problems::{Problem, Reason};
 use codis_proto::admin::v1::{self as api, plan_shape_request::Mode};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Machines, Marks, Observation, Polled, ServerError};
 use codis_state::VERSION;
+use tokio::time::Instant;
 
 use super::heal;
 use super::plan::plan;
@@ -14,6 +17,12 @@ use super::wanted::Wanted;
 use super::world::{Looks, Step, SyncBudget, World};
 
 const MINUTE_MS: u64 = 60_000;
+
+/// The time after the start of the tests.
+fn at(ms: u64) -> Instant {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    *START + Duration::from_millis(ms)
+}
 
 /// Groups whose masters `mN:1` are in the east, and whose replicas `rN:1` are in the west.
 struct Product {
@@ -46,7 +55,7 @@ impl Product {
                     address: String::new(),
                     why: Reason::quote("refused"),
                 });
-                replica.problem = Some(problem!(SpareSilent { server: servers[1].address }));
+                replica.down_since = Some(at(0));
             }
             product.facts.insert(servers[0].address.clone(), facts("7.0.15", 100).into());
             product.facts.insert(servers[1].address.clone(), replica);
@@ -85,10 +94,16 @@ impl Product {
     }
 
     /// The spares that are used at this time, and the codes of the problems.
-    fn healed(&self, unix_ms: u64) -> (Vec<String>, Vec<String>) {
+    fn healed(&self, ms: u64) -> (Vec<String>, Vec<String>) {
         let (Self { data, facts, looks }, none) = (self, BTreeSet::new());
-        let world =
-            World { data, facts, looks, machines: &Machines::default(), shunned: &none, unix_ms };
+        let world = World {
+            data,
+            facts,
+            looks,
+            machines: &Machines::default(),
+            shunned: &none,
+            now: at(ms),
+        };
         let next = heal::next(&world, &none, &mut SyncBudget::of(&world));
         let used = next.steps.into_iter().map(|step| match step {
             Step::Join(join) => join.address,
@@ -182,7 +197,7 @@ fn a_leaving_master_is_not_succeeded_by_a_replica_that_is_too_small() {
         let leaves = vec![pb::goal::Leave { address: "m1:1".into(), ..Default::default() }];
         let (goal, none) = (pb::Goal { leaves, ..Default::default() }, &BTreeSet::new());
         let (data, facts, looks, machines) = (&data, &facts, &looks, &Machines::default());
-        let world = World { data, facts, looks, machines, shunned: none, unix_ms: 0 };
+        let world = World { data, facts, looks, machines, shunned: none, now: at(0) };
         let next = super::steps::next(&world, &goal, &mut SyncBudget::of(&world));
         let promoted = next.steps.into_iter().find_map(|step| match step {
             Step::Change(pb::command::Change::GroupPromoteBegin(begin)) => Some(begin.target),
