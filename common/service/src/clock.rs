@@ -15,7 +15,8 @@ pub const TOLERANCE_MS: i64 = 2000;
 /// For how long an agreement holds unless it is renewed.
 const AGREEMENT_LASTS: Duration = Duration::from_secs(10);
 
-static AGREED: RwLock<Option<(Agreement, Instant)>> = RwLock::new(None);
+/// With its end, if it has one.
+static AGREED: RwLock<Option<(Agreement, Option<Instant>)>> = RwLock::new(None);
 
 /// What a clock has shown. Readings from different moments can be compared, because each is the
 /// time of its clock at the same point of this process's monotonic clock.
@@ -80,12 +81,18 @@ pub fn unix_ms() -> u64 {
 /// The time on which most machines have just agreed, if there is one.
 #[must_use]
 pub fn agreed() -> Option<Agreement> {
-    AGREED.read().filter(|(_, at)| at.elapsed() < AGREEMENT_LASTS).map(|(agreement, _)| agreement)
+    let (agreement, end) = (*AGREED.read())?;
+    end.is_none_or(|end| Instant::now() < end).then_some(agreement)
 }
 
 /// Records the result of [`majority`].
 pub fn agree_on(agreement: Option<Agreement>) {
-    *AGREED.write() = agreement.map(|agreement| (agreement, Instant::now()));
+    *AGREED.write() = agreement.map(|it| (it, Some(Instant::now() + AGREEMENT_LASTS)));
+}
+
+/// Takes over the time on which a product's machines agree, for the rest of a command.
+pub fn adopt(reading: Reading) {
+    *AGREED.write() = Some((Agreement { reading, is_certain: false }, None));
 }
 
 /// The time of most hosts, or of most processes if the hosts are tied. `None` if these are tied

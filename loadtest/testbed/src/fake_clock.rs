@@ -1,7 +1,7 @@
 //! A wall clock for single processes, by libfaketime. The machine's clock stays as it is.
 
 use crate::sandbox::run;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
@@ -41,6 +41,15 @@ impl FakeClock {
         let [new, file] = ["new", "offset"].map(|name| self.folder.path().join(name));
         let written = std::fs::write(&new, format!("{seconds:+}\n"));
         written.and_then(|()| std::fs::rename(new, file)).expect("its folder can be written");
+    }
+
+    /// A script that runs a program with this clock.
+    ///
+    /// # Panics
+    /// The disk is full.
+    #[must_use]
+    pub fn wrap(&self, program: &Path) -> PathBuf {
+        crate::process::wrapper(self.folder.path(), &self.prefix().join(" "), program)
     }
 
     /// The words before a program that is to see it.

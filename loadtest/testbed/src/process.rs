@@ -302,6 +302,16 @@ fn spawn_from_lasting_thread(command: Command) -> io::Result<Child> {
     result.recv().expect("the spawner always answers")
 }
 
+/// Writes a script to a folder, which runs a program with a prefix.
+pub(crate) fn wrapper(folder: &Path, prefix: &str, program: &Path) -> PathBuf {
+    use std::os::unix::fs::PermissionsExt as _;
+    let script = folder.join(program.file_name().expect("it has a name"));
+    let text = format!("#!/bin/sh\nexec {prefix} {} \"$@\"", program.display());
+    std::fs::write(&script, text).expect("it can be written");
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("it is ours");
+    script
+}
+
 #[cfg(test)]
 mod tests {
     use super::Process;

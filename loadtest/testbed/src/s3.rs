@@ -3,10 +3,9 @@
 use crate::s3_relay::{self, S3Faults};
 use crate::{Process, converges, free_port, installed_release};
 use parking_lot::Mutex;
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io::Write as _;
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -80,14 +79,11 @@ impl S3 {
     /// The disk is full.
     #[must_use]
     pub fn wrap(&self, program: &Path) -> PathBuf {
-        let script = self.folder.path().join(program.file_name().expect("it has a name"));
-        let (port, folder, program) = (self.port, self.folder.path().display(), program.display());
-        let text = format!(
-            "#!/bin/sh\nexec env -i PATH=\"$PATH\" AWS_ENDPOINT=http://127.0.0.1:{port} \
-             AWS_SHARED_CREDENTIALS_FILE={folder}/credentials {program} \"$@\""
+        let (port, folder) = (self.port, self.folder.path().display());
+        let prefix = format!(
+            "env -i PATH=\"$PATH\" AWS_ENDPOINT=http://127.0.0.1:{port} \
+             AWS_SHARED_CREDENTIALS_FILE={folder}/credentials"
         );
-        fs::write(&script, text).expect("it can be written");
-        fs::set_permissions(&script, Permissions::from_mode(0o755)).expect("it is ours");
-        script
+        crate::process::wrapper(self.folder.path(), &prefix, program)
     }
 }

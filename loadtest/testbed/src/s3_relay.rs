@@ -21,6 +21,8 @@ pub struct S3Faults {
     pub cuts_after: Option<u64>,
     /// Writes whose path has this text get `507 Insufficient Storage`.
     pub has_no_room_for: Option<&'static str>,
+    /// Deletions are refused, as by a bucket's policy.
+    pub forbids_deleting: bool,
     /// How many there were so far.
     pub requests: u64,
 }
@@ -56,6 +58,19 @@ fn read_request(client: &mut BufReader<&TcpStream>) -> io::Result<(String, Vec<u
     Ok((head, body))
 }
 
+/// The status and the body with which S3 refuses a request, if that deletes something.
+fn denied_deletion(head: &str, body: &[u8]) -> Option<(&'static str, String)> {
+    if head.starts_with("POST") && head.contains("?delete") {
+        let body = String::from_utf8_lossy(body);
+        let keys = body.split("<Key>").filter_map(|it| Some(it.split_once("</Key>")?.0));
+        let why = "<Code>AccessDenied</Code><Message>Access Denied</Message>";
+        let errors =
+            Vec::from_iter(keys.map(|key| format!("<Error><Key>{key}</Key>{why}</Error>")));
+        return Some(("200 OK", format!("<DeleteResult>{}</DeleteResult>", errors.concat())));
+    }
+    head.starts_with("DELETE").then(|| ("403 Forbidden", String::new()))
+}
+
 fn relay(mut client: &TcpStream, upstream: u16, faults: &Weak<Mutex<S3Faults>>) -> io::Result<()> {
     let faults = faults.upgrade().ok_or(io::ErrorKind::BrokenPipe)?;
     let server = TcpStream::connect(("127.0.0.1", upstream))?;
@@ -78,12 +93,20 @@ fn relay(mut client: &TcpStream, upstream: u16, faults: &Weak<Mutex<S3Faults>>) 
             head.starts_with("PUT") && now.has_no_room_for.is_some_and(|it| head.contains(it));
         let refusal = is_hit(now.refuses_one_in).then_some("503 SlowDown");
         let refusal = refusal.or(is_full.then_some("507 Insufficient Storage"));
+        let refusal = refusal.map(|status| (status, String::new()));
+        let refusal = refusal.or(denied_deletion(&head, &body).filter(|_| now.forbids_deleting));
         let (delay, is_lost) = (now.delay, is_hit(now.loses_one_in));
         drop(now);
         thread::sleep(delay);
         let request = [head.as_bytes(), &body].concat();
         match refusal {
-            Some(status) => write!(client, "HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n")?,
+            Some((status, text)) => {
+                write!(
+                    client,
+                    "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{text}",
+                    text.len()
+                )?;
+            }
             None if is_lost => {
                 let mut other = TcpStream::connect(("127.0.0.1", upstream))?;
                 other.write_all(&request)?;

@@ -4,18 +4,15 @@ use crate::wire::{is, is_any, number};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
+
+pub(crate) use codis_service::clock::unix_ms as now_ms;
 
 /// A key counts as expiring this long before its time. Half of it is for the way to the target, and
 /// half for the difference between the clocks.
 pub(crate) const SOON: Duration = Duration::from_secs(60);
 /// The number of entries of [`Expiring`].
 const ENTRIES: usize = 1 << 20;
-
-/// Milliseconds since 1970.
-pub(crate) fn now_ms() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
-}
 
 pub(crate) fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();

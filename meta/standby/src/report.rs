@@ -81,11 +81,15 @@ impl Standby {
             return Some(problem!(TwoPrimaries { addresses: addresses(pairing) }));
         }
         let seen = self.context.seen.lock();
-        let progress = seen.fed.progress.clone().unwrap_or_default();
+        let (progress, came) = seen.fed.progress.clone().unzip();
+        let progress = progress.unwrap_or_default();
         (status.connected, status.moment_unix_ms) =
             (seen.fed.feed.is_some(), progress.moment_unix_ms);
-        status.lag_ms = (progress.moment_unix_ms > 0)
-            .then(|| unix_ms().saturating_sub(progress.moment_unix_ms));
+        let lag_ms = match progress.lag_ms.zip(came) {
+            Some((lag_ms, came)) => lag_ms.saturating_add(came.elapsed().as_millis() as u64),
+            None => unix_ms().abs_diff(progress.moment_unix_ms),
+        };
+        status.lag_ms = (progress.moment_unix_ms > 0).then_some(lag_ms);
         status.lag_bytes = progress.lag_bytes.filter(|_| status.connected);
         let usual = match seen.peer.as_ref().map(Site::phase) {
             Some(Phase::Deposed) => "the former primary waits for `codis-admin standby follow`",

@@ -124,6 +124,9 @@ pub struct Status {
     /// Not set by leaders before release 0.6.
     #[prost(message, optional, tag = "22")]
     pub operations: ::core::option::Option<Operations>,
+    /// The time on which most machines agree. Not set if they do not, and before release 0.6.
+    #[prost(uint64, optional, tag = "23")]
+    pub agreed_unix_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListOperationsRequest {}

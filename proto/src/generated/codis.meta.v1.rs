@@ -312,6 +312,9 @@ pub struct Moment {
     /// By group.
     #[prost(btree_map = "uint32, message", tag = "2")]
     pub positions: ::prost::alloc::collections::BTreeMap<u32, StreamPosition>,
+    /// The primary's `State.loss_id_last` before it. Not set before cluster version 6.
+    #[prost(uint64, optional, tag = "3")]
+    pub loss_id_last: ::core::option::Option<u64>,
 }
 /// A position in a replication stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -78,6 +78,9 @@ pub mod demand {
         /// What holds it up; empty if nothing does.
         #[prost(string, tag = "3")]
         pub problem: ::prost::alloc::string::String,
+        /// The age of that moment. Not set by release 0.5.
+        #[prost(uint64, optional, tag = "4")]
+        pub lag_ms: ::core::option::Option<u64>,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum What {
@@ -112,6 +115,9 @@ pub mod supply {
         /// The groups that have slots.
         #[prost(uint32, repeated, tag = "4")]
         pub owners: ::prost::alloc::vec::Vec<u32>,
+        /// The time since the stream began, by a monotonic clock. Not set by release 0.5.
+        #[prost(uint64, optional, tag = "5")]
+        pub stream_ms: ::core::option::Option<u64>,
     }
     /// A moment. The writes before it may still be on their way.
     #[derive(Clone, PartialEq, ::prost::Message)]
@@ -126,6 +132,9 @@ pub mod supply {
         /// The primary has yielded at this moment.
         #[prost(bool, tag = "4")]
         pub is_last: bool,
+        /// When the moment was made, as in Heartbeat.
+        #[prost(uint64, optional, tag = "5")]
+        pub stream_ms: ::core::option::Option<u64>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct OfGroup {

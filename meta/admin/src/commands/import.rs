@@ -4,9 +4,13 @@ use super::Session;
 use super::import_record::{describe, recorded};
 use super::stops::Stops;
 use crate::Failure;
-use crate::output::ImportBar;
+use crate::output::{self, ImportBar};
 use clap::{ArgGroup, Args, ValueEnum};
 use codis_import::{Compared, ImportError, Outcome, Progress, Server, Settings};
+use codis_member::client::Api;
+use codis_problems::Code;
+use codis_proto::admin::v1 as api;
+use codis_service::clock::{self, Reading};
 use codis_service::tls::{Dialing, ServerTls, TlsKeys};
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -324,6 +328,7 @@ impl Session {
     pub(super) async fn proxies(&mut self, scope: &Scope) -> Result<Vec<Server>, Failure> {
         let mut proxies = scope.to.clone();
         if proxies.is_empty() {
+            self.compare_clocks().await?;
             let known = self.list_proxies().await?;
             let models = known
                 .proxies
@@ -343,6 +348,25 @@ impl Session {
         let proxies = prepared(proxies, scope.to_auth_file.as_deref(), scope)?;
         codis_import::check_target(&proxies).await?;
         Ok(proxies)
+    }
+
+    /// Lets the product's time decide which keys have expired, and names the clocks that are off.
+    async fn compare_clocks(&mut self) -> Result<(), Failure> {
+        let request = api::GetStatusRequest { brief: true };
+        let status = self.client.call(request, Api::get_status).await?;
+        for problem in status.problems.iter().filter(|it| Code::ClockOff.is_of(it)) {
+            eprintln!("warning: {}", output::problem(problem));
+        }
+        let Some(agreed) = status.agreed_unix_ms.and_then(Reading::of) else { return Ok(()) };
+        clock::adopt(agreed);
+        if !agreed.agrees_with(Reading::own()) {
+            let seconds = Reading::own().ahead_of(agreed) as f64 / 1e3;
+            eprintln!(
+                "note: the clock of this machine is off by {seconds:+.0} s, so the product's time \
+                 is used"
+            );
+        }
+        Ok(())
     }
 }
 

@@ -44,7 +44,7 @@ pub struct Cut {
     pub positions: BTreeMap<u32, (String, u64)>,
     pub(super) layout: Layout,
     /// When it was made, by the monotonic clock.
-    pub(super) at: Option<Instant>,
+    pub at: Option<Instant>,
 }
 
 impl Cut {

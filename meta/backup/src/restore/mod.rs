@@ -202,8 +202,7 @@ impl Source<'_> {
         snapshot::read(store, &self.point.series.name, &snapshot, sort).await?;
         if let Some(replay) = replay {
             let add = |event: Event<'_>| out.add(event, sorter);
-            let expired = replay.run((&writes, &effects), &release, add).await?;
-            out.exported.expired += expired;
+            replay.run((&writes, &effects), &release, add).await?;
         }
         Ok(())
     }

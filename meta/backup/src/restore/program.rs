@@ -2,7 +2,6 @@
 
 use crate::{BackupError, Result};
 use codis_client::{CallError, Client, Dialer, Net as _};
-use codis_conventions::info::Info;
 use codis_conventions::server_errors::Condition;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -84,9 +83,8 @@ impl<'a> Program<'a> {
         unfit(self.wanted, &format!("{} ({}) {why}", self.line, self.release))
     }
 
-    /// Loads the append-only file in a folder, and saves the result there. Returns how many keys
-    /// have expired in between.
-    pub(super) async fn load_and_save(&self, folder: &Path, databases: u64) -> Result<u64> {
+    /// Loads the append-only file in a folder, and saves the result there.
+    pub(super) async fn load_and_save(&self, folder: &Path, databases: u64) -> Result<()> {
         let full = |error| BackupError::local(folder.parent().unwrap_or(folder), error);
         // The path of a socket must be short.
         let sockets = private_folder(Path::new("/tmp")).or_else(|_| private_folder(folder));
@@ -110,15 +108,11 @@ impl<'a> Program<'a> {
             }
             let saved = async {
                 let mut client = Client::new(Dialer::default().dial(&socket, Duration::MAX).await?);
-                client.call(&["SAVE"]).await?;
-                client.call(&["INFO", "stats"]).await
+                client.call(&["SAVE"]).await
             };
             match (saved.await, logged("CRITICAL")) {
                 (_, Some(line)) => return Err(self.failed(&format!("refuses a write: {line}"))),
-                (Ok(info), None) => {
-                    let expired = Info::parse(&info.into_text()).stats.expired_keys;
-                    return Ok(expired.unwrap_or(0));
-                }
+                (Ok(_), None) => return Ok(()),
                 (Err(CallError::Refused(why)), None) if !Condition::Loading.is_in(&why) => {
                     return Err(self.failed(&format!("cannot save: {}", last_words())));
                 }

@@ -1,7 +1,8 @@
 //! Runs writes on keys of a snapshot, in a temporary server on this machine.
 //!
 //! The server loads both as an append-only file. While it loads, no key expires and no limit
-//! applies, so each command does what it did on the master. Then it saves the result.
+//! applies, so each command does what it did on the master. Then it saves the result. It expires
+//! nothing afterwards either, because the clock of this machine may be wrong.
 //!
 //! Fields of hashes are the exception. Redis takes one whose time has passed for missing even then,
 //! although a later command may have renewed it. `DEBUG SET-ALLOW-ACCESS-EXPIRED` prevents that,
@@ -61,19 +62,19 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Runs the writes, and visits the result. `release` is that of the snapshot. Returns how many
-    /// keys have expired in the server.
+    /// Runs the writes, and visits the result. `release` is that of the snapshot.
     pub(super) async fn run(
         self,
         (writes, effects): (&SpooledWrites, &Effects),
         release: &str,
         mut visit: impl FnMut(Event<'_>) -> Result<()>,
-    ) -> Result<u64> {
+    ) -> Result<()> {
         let Self { options, folder, keys, database_max, has_expiring_fields } = self;
         let program = Program::find(options.replay_server, release)?;
         let full = |error| BackupError::local(options.folder, error);
         let mut file = BufWriter::new(keys.finish().map_err(full)?);
         let mut write = |bytes: &[u8]| file.write_all(bytes).map_err(full);
+        write(&encoded(&["DEBUG", "SET-ACTIVE-EXPIRE", "0"]))?;
         let hides_fields = program.is_redis() && (has_expiring_fields || effects.expires_fields);
         if hides_fields {
             write(&encoded(&["DEBUG", "SET-ALLOW-ACCESS-EXPIRED", "1"]))?;
@@ -88,7 +89,7 @@ impl<'a> Replay<'a> {
         })?;
         file.flush().map_err(full)?;
         let databases = database_max.max(effects.database_max).max(writes.database) + 1;
-        let expired = program.load_and_save(folder.path(), databases).await?;
+        program.load_and_save(folder.path(), databases).await?;
 
         let mut saved = File::open(folder.path().join("dump.rdb")).map_err(full)?;
         let (mut reader, mut piece) = (RdbReader::new(), vec![0; 256 << 10]);
@@ -101,6 +102,6 @@ impl<'a> Replay<'a> {
                 return Err(program.failed(&format!("has saved an unreadable file: {why}")));
             }
         }
-        Ok(expired)
+        Ok(())
     }
 }

@@ -450,7 +450,8 @@ mod tests {
         {
             let folder = tempfile::tempdir().expect("a folder can be made");
             written(folder.path());
-            let moment = pb::Moment { unix_ms: 1, positions: [(1, end.clone())].into() };
+            let positions = [(1, end.clone())].into();
+            let moment = pb::Moment { positions, ..Default::default() };
             let (mut journal, tracks) =
                 Journal::open(folder.path(), Some(&moment)).expect("it is read");
             let track = tracks[&1].lock();

@@ -20,7 +20,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::journal::{PartialSnapshot, SharedTrack};
-use super::model::{Mark, Model, servers_of};
+use super::model::{Age, Mark, Model, servers_of};
 use super::{Session, blocking};
 use crate::peer::{self, Greeted};
 use crate::{Result, StandbyError, capture};
@@ -85,15 +85,17 @@ struct Link {
     serial: u64,
     /// The last mark of this connection.
     mark: Option<Mark>,
+    /// The clock of the heartbeats and marks of this connection.
+    clock: Option<Age>,
     /// Snapshots that are being put on the disk.
     finishing: JoinSet<Result<()>>,
 }
 
 /// Keeps the link up until the standby is being promoted.
 pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
-    let (requests, finishing) = Default::default();
+    let (requests, mark, clock, finishing) = Default::default();
     let mut link =
-        Link { session: Arc::clone(&session), requests, serial: 0, mark: None, finishing };
+        Link { session: Arc::clone(&session), requests, serial: 0, mark, clock, finishing };
     let (context, mut pause) = (&session.context, Backoff::new(PAUSE_MIN, PAUSE_MAX));
     loop {
         let began = Instant::now();
@@ -110,7 +112,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         link.close(matches!(error, StandbyError::DiskFull(_)));
         // Clients wait for the end of a switchover.
         let is_urgent =
-            context.pairing().last_writes.is_some_and(|it| unix_ms() < it.unix_ms + 5000);
+            context.pairing().last_writes.is_some_and(|it| unix_ms().abs_diff(it.unix_ms) < 5000);
         if is_urgent || began.elapsed() > SILENCE_MAX {
             pause.reset();
         }
@@ -175,7 +177,7 @@ impl Link {
             }
         }
         model.lacks_room |= frees_disk;
-        (model.heartbeat, self.mark) = (None, None);
+        (model.heartbeat, self.mark, self.clock) = (None, None, None);
     }
 
     /// Ends the request for a group.
@@ -288,14 +290,17 @@ impl Link {
         Ok(())
     }
 
-    fn take_heartbeat(&self, heartbeat: Heartbeat) {
-        let mut model = self.session.model.lock();
-        // The heartbeat with the shortest way shows the primary's clock best.
-        if model.heartbeat.is_none() || model.primary_unix_ms() < Some(heartbeat.unix_ms) {
-            model.clock = Some((heartbeat.unix_ms, Instant::now()));
-        }
-        model.heartbeat = Some(heartbeat);
-        drop(model);
+    /// The age of something that has just come, from its time on the primary's clock.
+    fn age(&mut self, made_ms: u64) -> Age {
+        // The message with the shortest way shows that clock best.
+        let clock = self.clock.filter(|clock| clock.ms() >= made_ms).unwrap_or(Age::new(made_ms));
+        self.clock = Some(clock);
+        Age::new(clock.ms() - made_ms)
+    }
+
+    fn take_heartbeat(&mut self, heartbeat: Heartbeat) {
+        self.age(heartbeat.stream_ms.unwrap_or(heartbeat.unix_ms));
+        self.session.model.lock().heartbeat = Some(heartbeat);
         self.session.context.seen.lock().problem.clear();
     }
 
@@ -306,7 +311,8 @@ impl Link {
         let (Some(moment), Some(layout), Some(users)) = (mark.moment, layout, users) else {
             return Err(StandbyError::Protocol("an incomplete mark"));
         };
-        let mark = self.mark.insert(Mark { moment, layout, users, is_last: mark.is_last });
+        let age = self.age(mark.stream_ms.unwrap_or(moment.unix_ms));
+        let mark = self.mark.insert(Mark { moment, layout, users, is_last: mark.is_last, age });
         let marks = &mut self.session.model.lock().marks;
         if marks.len() >= MARKS_MAX {
             // The oldest ones are the next to be complete.

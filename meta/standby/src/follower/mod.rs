@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
+use codis_raft::node::unix_ms;
 use codis_state::pairing;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -43,7 +44,7 @@ use tokio::time::{Instant, sleep};
 use crate::context::Context;
 use crate::{Result, StandbyError};
 use journal::Journal;
-use model::{GroupCopy, Model, Unreached};
+use model::{Age, GroupCopy, Model, Unreached};
 use port::Port;
 pub(crate) use server::Inspected;
 
@@ -133,12 +134,15 @@ impl Session {
             servers: Default::default(),
             marks: Default::default(),
             unreached: moment
-                .map(|moment| Unreached { number: releases, moment, owners, since })
+                .map(|moment| {
+                    // No monotonic clock spans two leaders.
+                    let age = Age::new(unix_ms().abs_diff(moment.unix_ms));
+                    Unreached { number: releases, moment, owners, since, age }
+                })
                 .into_iter()
                 .collect(),
             reached: None,
             heartbeat: None,
-            clock: None,
             unstaffed: Vec::new(),
             blank: Default::default(),
             linked: Default::default(),

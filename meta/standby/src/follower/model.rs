@@ -31,6 +31,24 @@ pub(super) struct Mark {
     pub(super) layout: Arc<pb::Layout>,
     pub(super) users: Arc<pb::UserList>,
     pub(super) is_last: bool,
+    pub(super) age: Age,
+}
+
+/// How old something of the primary is. It grows with the monotonic clock.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Age {
+    first_ms: u64,
+    since: Instant,
+}
+
+impl Age {
+    pub(super) fn new(first_ms: u64) -> Self {
+        Self { first_ms, since: Instant::now() }
+    }
+
+    pub(super) fn ms(self) -> u64 {
+        self.first_ms.saturating_add(self.since.elapsed().as_millis() as u64)
+    }
 }
 
 /// A group in the journal.
@@ -119,6 +137,7 @@ pub(super) struct Unreached {
     pub(super) moment: pb::Moment,
     pub(super) owners: BTreeSet<u32>,
     pub(super) since: Instant,
+    pub(super) age: Age,
 }
 
 pub(super) struct Model {
@@ -129,12 +148,10 @@ pub(super) struct Model {
     /// The marks that are not released, the oldest first.
     pub(super) marks: VecDeque<Mark>,
     pub(super) unreached: VecDeque<Unreached>,
-    /// The newest moment that the servers for reads have had.
-    pub(super) reached: Option<pb::Moment>,
+    /// The time and the age of the newest moment that the servers for reads have had.
+    pub(super) reached: Option<(u64, Age)>,
     /// The last one, while the link is up.
     pub(super) heartbeat: Option<Heartbeat>,
-    /// A time on the primary's clock, and when that was.
-    pub(super) clock: Option<(u64, Instant)>,
     /// The primary's groups that lack servers here.
     pub(super) unstaffed: Vec<u32>,
     /// The servers that have told the port that they have no history. After a snapshot that they
@@ -309,11 +326,6 @@ impl Model {
         };
         let mut newest_first = self.unreached.iter().rev();
         newest_first.find(|it| it.owners.iter().all(|group| has(it, group))).map(|it| it.number)
-    }
-
-    /// The time on the primary's clock.
-    pub(super) fn primary_unix_ms(&self) -> Option<u64> {
-        self.clock.map(|(unix_ms, at)| unix_ms + at.elapsed().as_millis() as u64)
     }
 
     /// How much of the primary's streams the readers lack, if the link shows that.

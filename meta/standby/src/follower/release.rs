@@ -51,7 +51,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         let mut moment = context.pairing().moment.unwrap_or_default();
         moment.positions.retain(|group, _| state.groups.contains_key(group));
         moment.positions.extend(mark.moment.positions.clone());
-        moment.unix_ms = mark.moment.unix_ms;
+        (moment.unix_ms, moment.loss_id_last) = (mark.moment.unix_ms, mark.moment.loss_id_last);
         let is_new_layout = last.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.layout, &mark.layout));
         let has_new_users = last.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.users, &mark.users));
         let release = Release {
@@ -87,6 +87,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
             moment,
             owners,
             since: Instant::now(),
+            age: mark.age,
         });
         drop(model);
         session.released.send_replace(());

@@ -5,10 +5,9 @@ use codis_problems::{Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::demand::Progress;
-use codis_raft::node::unix_ms;
 
 use super::Session;
-use super::model::{Condition, Facts, GroupCopy, Model, shortfall};
+use super::model::{Age, Condition, Facts, GroupCopy, Model, shortfall};
 use super::port::Port;
 use crate::error::Unfit;
 
@@ -71,12 +70,10 @@ impl Session {
     /// Fills in a status. Returns why the standby gets no further, in case it lags.
     pub(crate) fn report(&self, state: &pb::State, status: &mut api::StandbyStatus) -> String {
         let model = self.model.lock();
-        let moment = model.reached.as_ref().map(|moment| moment.unix_ms);
+        let (moment, age) = model.reached.unzip();
         status.connected = model.heartbeat.is_some();
         status.moment_unix_ms = moment.unwrap_or(0);
-        let now = model.primary_unix_ms().unwrap_or_else(unix_ms);
-        (status.lag_ms, status.lag_bytes) =
-            (moment.map(|it| now.saturating_sub(it)), model.lag_bytes(state));
+        (status.lag_ms, status.lag_bytes) = (age.map(Age::ms), model.lag_bytes(state));
         for (group, copy) in &model.groups {
             status.copying.extend(copy.copied_bytes.map(|_| *group));
             status.copied_bytes += copy.copied_bytes.unwrap_or(0);
@@ -103,6 +100,7 @@ impl Session {
         Progress {
             moment_unix_ms: if is_complete { status.moment_unix_ms } else { 0 },
             lag_bytes: status.lag_bytes,
+            lag_ms: status.lag_ms,
             problem: status.problems.into_iter().next().map_or(problem, |problem| problem.text),
         }
     }

@@ -85,7 +85,7 @@ async fn serve(session: &Session) -> Result<()> {
     }
     let mut model = session.model.lock();
     while let Some(next) = model.unreached.pop_front_if(|it| Some(it.number) <= reached) {
-        model.reached = Some(next.moment);
+        model.reached = Some((next.moment.unix_ms, next.age));
     }
     Ok(())
 }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use pb::pairing::Phase;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
@@ -46,8 +46,9 @@ pub(super) struct Feed {
     pub(super) context: Arc<Context>,
     /// The cluster id of the standby.
     pub(super) standby: u64,
-    /// Its newest moment. If it has none, the time at which this stream began.
-    pub(super) moment_unix_ms: Mutex<u64>,
+    /// Its newest moment. If it has none, that at which this stream began.
+    pub(super) moment: Mutex<pb::Moment>,
+    began: Instant,
     /// In the order of their priority. So a snapshot never delays the writes of other groups.
     control: mpsc::Sender<What>,
     pub(super) writes: mpsc::Sender<What>,
@@ -72,7 +73,8 @@ pub(super) fn moment_of(cut: &Cut) -> pb::Moment {
     let position = |(group, (id, offset)): (&u32, &(String, u64))| {
         (*group, pb::StreamPosition { replication_id: id.clone(), offset: *offset })
     };
-    pb::Moment { unix_ms: cut.unix_ms, positions: cut.positions.iter().map(position).collect() }
+    let positions = cut.positions.iter().map(position).collect();
+    pb::Moment { unix_ms: cut.unix_ms, positions, loss_id_last: None }
 }
 
 impl Standby {
@@ -96,11 +98,13 @@ impl Standby {
             [QUEUED_MAX; 3].map(mpsc::channel);
         let (sent, problem) = Default::default();
         let snapshot_turns = Semaphore::new(snapshots_max());
-        let moment_unix_ms = caller.moment.map_or_else(unix_ms, |it| it.unix_ms).into();
+        let loss_id_last = Some(context.state().loss_id_last);
+        let now = pb::Moment { unix_ms: unix_ms(), loss_id_last, ..Default::default() };
         let feed = Feed {
             context,
             standby,
-            moment_unix_ms,
+            moment: caller.moment.unwrap_or(now).into(),
+            began: Instant::now(),
             control,
             writes,
             snapshots,
@@ -152,7 +156,7 @@ impl Feed {
                 // After a switchover, the caller is no standby any more.
                 Some(demand::What::Progress(_)) if pairing::is_standby(&self.context.state()) => {}
                 Some(demand::What::Progress(progress)) => {
-                    self.context.seen.lock().fed.progress = Some(progress);
+                    self.context.seen.lock().fed.progress = Some((progress, Instant::now()));
                 }
                 Some(demand::What::Hello(_)) | None => {}
             }
@@ -165,6 +169,10 @@ impl Feed {
         let _ = self.control.send(what).await;
     }
 
+    fn stream_ms(&self, at: Instant) -> u64 {
+        at.saturating_duration_since(self.began).as_millis() as u64
+    }
+
     async fn send_heartbeats(&self) -> Infallible {
         let mut library = scripts::Peer::new(u64::MAX - 1);
         loop {
@@ -175,6 +183,7 @@ impl Feed {
                 groups: sizes.filter(|(_, size)| *size > 0).collect(),
                 problem: self.problem.lock().clone(),
                 owners: groups_with_slots(&state).into_iter().collect(),
+                stream_ms: Some(self.stream_ms(Instant::now())),
             };
             self.send(What::Heartbeat(heartbeat)).await;
             while let Some(scripts) = self.context.host.scripts_for(&mut library) {
@@ -194,7 +203,7 @@ impl Feed {
         loop {
             let state = self.context.state();
             let (moment, after) = if has_yielded(&state) {
-                (self.context.pairing().moment, Arc::clone(&state))
+                (self.context.pairing().moment.map(|it| (it, Instant::now())), Arc::clone(&state))
             } else if pairing::phase(&state) != Phase::Primary || !self.sends_all(&state) {
                 // A cut that the standby cannot use must not hold any client.
                 before = state;
@@ -204,10 +213,10 @@ impl Feed {
                 let cut = self.cut().await;
                 *self.problem.lock() =
                     cut.as_ref().err().map(ToString::to_string).unwrap_or_default();
-                cut.map_or((None, state), |(moment, after)| (Some(moment), after))
+                cut.map_or((None, state), |(moment, at, after)| (Some((moment, at)), after))
             };
-            if let Some(moment) = moment {
-                *self.moment_unix_ms.lock() = moment.unix_ms;
+            if let Some((moment, at)) = moment {
+                self.moment.lock().clone_from(&moment);
                 let (layout, is_last) = (pairing::layout_of(&before, &after), has_yielded(&after));
                 let users = last.as_ref().is_none_or(|(_, state)| state.users != after.users);
                 let mark = Mark {
@@ -215,6 +224,7 @@ impl Feed {
                     layout: last.as_ref().is_none_or(|it| it.0 != layout).then(|| layout.clone()),
                     users: users.then(|| pb::UserList { users: after.users.clone() }),
                     is_last,
+                    stream_ms: Some(self.stream_ms(at)),
                 };
                 self.send(What::Mark(mark)).await;
                 last = Some((layout, Arc::clone(&after)));
@@ -232,8 +242,9 @@ impl Feed {
         groups_with_slots(state).iter().all(|group| sent.contains_key(group))
     }
 
-    /// A moment, and the primary's state just after it.
-    async fn cut(&self) -> Result<(pb::Moment, Arc<pb::State>)> {
+    /// A moment, when it was made, and the primary's state just after it.
+    async fn cut(&self) -> Result<(pb::Moment, Instant, Arc<pb::State>)> {
+        let loss_id_last = Some(self.context.state().loss_id_last);
         // Groups without slots have no writes of clients, so any position is one of the moment.
         let others = self.sent.lock().clone();
         let cut = cut_after(&self.context.product, unix_ms().saturating_sub(CUT_LEAD_MS)).await?;
@@ -244,8 +255,8 @@ impl Feed {
             )
             .into());
         }
-        let mut moment = moment_of(&cut);
+        let mut moment = pb::Moment { loss_id_last, ..moment_of(&cut) };
         moment.positions = others.into_iter().chain(moment.positions).collect();
-        Ok((moment, after))
+        Ok((moment, cut.at.unwrap_or_else(Instant::now), after))
     }
 }

@@ -125,7 +125,7 @@ impl Sender<'_> {
         let turn = self.feed.snapshot_turns.acquire().await;
         let mut master = self.connect(state).await?;
         let now = self.feed.context.read().await?;
-        losses::refuse(&now, *self.feed.moment_unix_ms.lock())?;
+        losses::refuse(&now, &self.feed.moment.lock())?;
         let (sockets, info) = (master.for_follower(product).await?, master.replication().await?);
         let now = info.position().filter(|_| info.has_backlog == Some(true));
         // A master keeps its writes for replicas only after one has asked for a snapshot.

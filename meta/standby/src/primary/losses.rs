@@ -25,9 +25,13 @@ fn may_be_large(loss: &pb::DataLoss) -> bool {
     }
 }
 
-/// Refuses to replace a standby's data of `moment_unix_ms` after a large loss.
-pub(super) fn refuse(state: &pb::State, moment_unix_ms: u64) -> Result<()> {
-    let loss = state.losses.iter().find(|it| it.unix_ms > moment_unix_ms && may_be_large(it));
+/// Refuses to replace a standby's data of a moment after a large loss.
+pub(super) fn refuse(state: &pb::State, moment: &pb::Moment) -> Result<()> {
+    // The time is for moments without an id, and for ids that `meta restore` has set back.
+    let is_later = |loss: &pb::DataLoss| {
+        moment.loss_id_last.is_some_and(|id| loss.id > id) || loss.unix_ms > moment.unix_ms
+    };
+    let loss = state.losses.iter().find(|it| is_later(it) && may_be_large(it));
     loss.map_or(Ok(()), |loss| Err(StandbyError::KeysLost(loss.group)))
 }
 
@@ -57,11 +61,16 @@ mod tests {
             (Extent::LastSecond, Some((10, 0)), false),
         ] {
             let keys = keys.map(|(before, after)| pb::KeyCounts { before, after });
+            let extent_code = extent.into();
             let loss =
-                pb::DataLoss { unix_ms: 5, extent: extent.into(), keys, ..Default::default() };
+                pb::DataLoss { id: 2, unix_ms: 5, extent: extent_code, keys, ..Default::default() };
             let state = pb::State { losses: vec![loss], ..Default::default() };
-            assert_eq!(refuse(&state, 4).is_err(), holds, "{extent:?} with {keys:?}");
-            assert!(refuse(&state, 5).is_ok());
+            let is_held = |unix_ms, loss_id_last| {
+                refuse(&state, &pb::Moment { unix_ms, loss_id_last, ..Default::default() }).is_err()
+            };
+            assert_eq!(is_held(4, None), holds, "{extent:?} with {keys:?}");
+            assert_eq!(is_held(9, Some(1)), holds, "the clock was set back in between");
+            assert!(!is_held(5, None) && !is_held(5, Some(2)));
         }
     }
 }

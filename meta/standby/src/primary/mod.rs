@@ -41,8 +41,8 @@ const CHECKS_MAX: Duration = Duration::from_secs(4);
 pub(crate) struct Fed {
     /// The number of the stream that is open.
     pub(crate) feed: Option<u64>,
-    /// The standby's last report.
-    pub(crate) progress: Option<Progress>,
+    /// The standby's last report, and when it came.
+    pub(crate) progress: Option<(Progress, tokio::time::Instant)>,
 }
 
 /// Runs while the member leads a product that is no standby.

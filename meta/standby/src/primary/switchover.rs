@@ -83,7 +83,7 @@ impl Standby {
         if pairing::phase(&state) == Phase::Primary {
             // Whatever is known to fail must fail before any client waits.
             context.try_step(Step::BeginYield(Empty {})).await?;
-            losses::refuse(&state, caller.moment.as_ref().map_or(0, |moment| moment.unix_ms))?;
+            losses::refuse(&state, &caller.moment.clone().unwrap_or_default())?;
             let standby = context.pairing().peer.unwrap_or_default();
             check_way_back(context, caller, &standby.addresses).await?;
             let lost = state.proxies.values().filter(|it| it.presence() == pb::Presence::Lost);

@@ -11,7 +11,7 @@ use pb::RefusalCode as Code;
 use pb::pairing::Phase;
 use pb::pairing_change::{Incomplete, Release, Serve, Staff};
 
-use super::{SWITCHOVER_GENERATIONS, check_moment, get_mut, in_phase};
+use super::{SWITCHOVER_GENERATIONS, as_stored, check_moment, get_mut, in_phase};
 use crate::limits::SLOT_COUNT;
 use crate::refusal::Refusal;
 use crate::{groups, identity, placement_rules, slots, spares, sync, users};
@@ -129,7 +129,7 @@ pub(super) fn release(data: &mut pb::State, step: &Release) -> Result<(), Refusa
     Refusal::unless(pairing.releases == step.after, Code::StandbyPhase, || {
         "another leader has released a moment meanwhile".into()
     })?;
-    let moment = step.moment.clone().unwrap_or_default();
+    let moment = as_stored(data, step.moment.clone().unwrap_or_default());
     check_moment(&moment)?;
     step.users.iter().try_for_each(|list| users::check(&list.users))?;
     step.layout.iter().try_for_each(check_layout)?;

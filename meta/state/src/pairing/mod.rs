@@ -262,6 +262,7 @@ fn accept(data: &mut pb::State, peer: &pb::Peer) -> Result<(), Refusal> {
 fn heard(data: &mut pb::State, step: &Heard) -> Result<(), Refusal> {
     check_addresses(&step.members)?;
     step.moment.iter().try_for_each(check_moment)?;
+    let moment = step.moment.clone().map(|moment| as_stored(data, moment));
     let pairing = data.pairing.as_mut().filter(|it| peer_cluster(it) == step.cluster);
     let pairing = pairing.ok_or_else(|| {
         Refusal::new(Code::StandbyPhase, "the two products are not paired: see their status")
@@ -283,7 +284,7 @@ fn heard(data: &mut pb::State, step: &Heard) -> Result<(), Refusal> {
         Phase::Standby => return Ok(()),
         Phase::Primary | Phase::Yielding | Phase::Deposed => {
             pairing.set_phase(Phase::Deposed);
-            pairing.moment.clone_from(&step.moment);
+            pairing.moment = moment;
         }
     }
     pairing.generation = generation;
@@ -304,6 +305,12 @@ fn check_moment(moment: &pb::Moment) -> Result<(), Refusal> {
     ids.try_for_each(|id| text::check_text("replication id", id, NAME_BYTES_MAX))
 }
 
+/// Without what members of an older cluster version cannot read.
+fn as_stored(data: &pb::State, moment: pb::Moment) -> pb::Moment {
+    let loss_id_last = moment.loss_id_last.filter(|_| data.version >= version::V6);
+    pb::Moment { loss_id_last, ..moment }
+}
+
 fn end_yield(data: &mut pb::State, last_writes: &pb::Moment) -> Result<(), Refusal> {
     in_phase(data, &[Phase::Yielding], "only a primary in a switchover can become its standby")?;
     check_moment(last_writes)?;
@@ -318,10 +325,11 @@ fn end_yield(data: &mut pb::State, last_writes: &pb::Moment) -> Result<(), Refus
             }
         }
     }
+    let last_writes = as_stored(data, last_writes.clone());
     let pairing = get_mut(data);
     pairing.set_phase(Phase::Standby);
     (pairing.hands_over, pairing.moment, pairing.runs) = (true, None, runs);
-    pairing.last_writes = Some(last_writes.clone());
+    pairing.last_writes = Some(last_writes);
     Ok(())
 }
 

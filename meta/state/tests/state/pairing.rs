@@ -23,7 +23,7 @@ fn peer() -> pb::Peer {
 fn moment(offsets: &[(u32, u64)]) -> pb::Moment {
     let at = |offset| pb::StreamPosition { replication_id: "a".to_owned(), offset };
     let positions = offsets.iter().map(|(group, offset)| (*group, at(*offset))).collect();
-    pb::Moment { unix_ms: 1, positions }
+    pb::Moment { unix_ms: 1, positions, loss_id_last: None }
 }
 
 fn release(after: u64, offsets: &[(u32, u64)], is_last: bool) -> Change {
@@ -131,4 +131,19 @@ fn a_standby_has_one_sequence_of_moments_and_none_after_its_promotion() {
     cluster.refused(Code::StandbyPhase, release(0, &[(1, 11)], false));
     cluster.ok(promote);
     cluster.refused(Code::StandbyPhase, release(1, &[(1, 11)], false));
+}
+
+#[test]
+fn a_moment_has_the_id_of_the_last_loss_only_from_cluster_version_6_on() {
+    for (version, expected) in [(5, None), (6, Some(7))] {
+        let (mut cluster, offsets) = (Cluster::bare(), moment(&[]));
+        let moment = Some(pb::Moment { loss_id_last: Some(7), ..offsets });
+        let follow = Step::Follow(Follow { peer: Some(peer()), ..Default::default() });
+        let release = Step::Release(Release { moment, ..Default::default() });
+        for change in [crate::changes::product("demo"), step(follow), step(release)] {
+            cluster.apply(&pb::Command { version, ..cluster.command(change) });
+        }
+        let stored = cluster.state.data().pairing.clone().and_then(|it| it.moment);
+        assert_eq!(stored.expect("it is released").loss_id_last, expected);
+    }
 }

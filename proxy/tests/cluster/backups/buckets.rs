@@ -122,3 +122,21 @@ fn a_master_does_not_keep_the_writes_that_a_slow_bucket_cannot_take() {
     });
     assert_eq!(bed.servers.each_ref().map(|[master, _]| forks(master)), [1, 1]);
 }
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn backups_need_no_right_to_delete_and_go_on_with_a_renewed_key() {
+    let Some((s3, bed)) = start(1) else { return };
+    s3.faults.lock().forbids_deleting = true;
+    let mut client = bed.proxies[0].client();
+    fill(&mut client);
+    bed.admin.run(&format!("backup create --to {URL} --wait"));
+    bed.admin.run(&format!("backup schedule --to {URL} --continuous"));
+    caught_up(&bed.admin, URL);
+    s3.set_secret("expired");
+    client.run("SET during refusal");
+    converges("status says why", || bed.admin.run("status").contains("403"));
+    s3.set_secret("right");
+    caught_up(&bed.admin, URL);
+    assert!(exported(&bed.admin, &from(URL)) == content(&mut client));
+}

@@ -1,6 +1,7 @@
 //! Backups of the data, and restores. `make fleet` has them during faults.
 
 mod buckets;
+mod clocks;
 mod restores;
 mod servers;
 mod stores;

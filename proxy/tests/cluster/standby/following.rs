@@ -1,6 +1,9 @@
 //! A standby follows its primary, whatever happens at either site.
 
-use super::{Bank, Sites, catch_up, client, contents, has_problem, leader, snapshots, status};
+use super::{
+    Bank, Sites, catch_up, client, contents, has_problem, leader, number, snapshots, status,
+    unix_ms,
+};
 use crate::bed::{Bed, expect_failovers, json, key_of};
 use codis_testbed::{Redis, Value, eventually, http_get, metric_sum};
 
@@ -55,6 +58,16 @@ fn a_standby_serves_the_primarys_data_scripts_and_users_and_refuses_writes() {
         let page = http_get(&bed.group.addresses()[0], "/metrics").body;
         assert_eq!(metric_sum(&page, "codis_meta_standby_connected"), 1.0);
         assert!(metric_sum(&page, "codis_meta_standby_lag_seconds") > 0.0);
+    }
+    // Both sites count on without messages.
+    sites.cut(true);
+    for bed in [west, east] {
+        eventually("the lag is the age of the moment", || {
+            let status = status(bed);
+            let (lag_ms, age_ms) =
+                (number(&status["lag_ms"]), unix_ms() - number(&status["moment_unix_ms"]));
+            lag_ms > 2000 && lag_ms.abs_diff(age_ms) < 500
+        });
     }
 }
 

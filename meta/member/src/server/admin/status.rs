@@ -85,6 +85,7 @@ async fn of(
                 risks: Some(risks.clone()),
                 standby: standby.status(data),
                 operations: Some(of_leader.list(data)),
+                agreed_unix_ms: codis_service::clock::agreed().map(|_| unix_ms()),
                 ..api::Status::default()
             };
             // The slots include them already.
