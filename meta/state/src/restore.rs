@@ -33,6 +33,9 @@ pub const EPOCHS_SKIPPED: u64 = 1_000_000;
 /// its lifetime.
 pub const TERMS_SKIPPED: u64 = 1_000_000;
 
+/// How far the ids of losses jump, so that a standby takes none of the new ones for an old one.
+pub const LOSSES_SKIPPED: u64 = 1_000_000;
+
 /// Why changes at a barrier were rolled back.
 fn rolled_back() -> String {
     reason!(AtBarrierInBackup {}).to_string()
@@ -138,6 +141,9 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         restored: None,
         ..backup.clone()
     };
+    if restored.version >= version::V6 && restored.pairing.is_some() {
+        restored.loss_id_last = backup.loss_id_last.saturating_add(LOSSES_SKIPPED);
+    }
     // The servers of the pool may have joined groups since.
     goal::give_up(&mut restored);
     spares::revoke_consents(&mut restored);

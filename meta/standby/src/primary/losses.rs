@@ -27,9 +27,9 @@ fn may_be_large(loss: &pb::DataLoss) -> bool {
 
 /// Refuses to replace a standby's data of a moment after a large loss.
 pub(super) fn refuse(state: &pb::State, moment: &pb::Moment) -> Result<()> {
-    // The time is for moments without an id, and for ids that `meta restore` has set back.
-    let is_later = |loss: &pb::DataLoss| {
-        moment.loss_id_last.is_some_and(|id| loss.id > id) || loss.unix_ms > moment.unix_ms
+    let is_later = |loss: &pb::DataLoss| match moment.loss_id_last {
+        Some(id) => loss.id > id,
+        None => loss.unix_ms > moment.unix_ms,
     };
     let loss = state.losses.iter().find(|it| is_later(it) && may_be_large(it));
     loss.map_or(Ok(()), |loss| Err(StandbyError::KeysLost(loss.group)))
@@ -70,7 +70,7 @@ mod tests {
             };
             assert_eq!(is_held(4, None), holds, "{extent:?} with {keys:?}");
             assert_eq!(is_held(9, Some(1)), holds, "the clock was set back in between");
-            assert!(!is_held(5, None) && !is_held(5, Some(2)));
+            assert!(!is_held(5, None) && !is_held(1, Some(2)));
         }
     }
 }
