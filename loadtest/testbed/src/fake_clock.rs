@@ -49,7 +49,10 @@ impl FakeClock {
     /// The disk is full.
     #[must_use]
     pub fn wrap(&self, program: &Path) -> PathBuf {
-        crate::process::wrapper(self.folder.path(), &self.prefix().join(" "), program)
+        // See `prepare_sandbox`.
+        let clean = r#"sh -c 'rm -f /dev/shm/*faketime_s??_$$; exec "$@"' sh"#;
+        let prefix = format!("{clean} {}", self.prefix().join(" "));
+        crate::process::wrapper(self.folder.path(), &prefix, program)
     }
 
     /// The words before a program that is to see it.

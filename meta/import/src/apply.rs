@@ -12,7 +12,7 @@
 
 use crate::batch::{Batch, Cause};
 use crate::commands::{Commands, Meaning, expected, replaces};
-use crate::expiry::{SOON, Subject, Time};
+use crate::expiry::{SOON, Subject, Time, now_ms};
 use crate::functions;
 use crate::key_log::KeyLog;
 use crate::lane::Lane;
@@ -237,7 +237,7 @@ impl Applier {
                 && !is(&name[name.len().saturating_sub(3)..], "LEX")
         };
         if let Some(time) = time {
-            expiring.note(time.subject, keys[0], time.absolute_ms());
+            expiring.note(time.subject, keys[0], time.absolute_ms(now_ms()));
         } else if let ([from, to], true) = (keys, is_any(name, &["RENAME", "RENAMENX"])) {
             expiring.inherit(to, from);
         } else if may_expire() {

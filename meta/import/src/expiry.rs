@@ -1,11 +1,11 @@
-//! Times to live: where commands have them, and which keys may expire soon.
+//! Which keys may expire soon.
 
-use crate::wire::{is, is_any, number};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
+pub(crate) use codis_replication::expiry::{Subject, Time};
 pub(crate) use codis_service::clock::unix_ms as now_ms;
 
 /// A key counts as expiring this long before its time. Half of it is for the way to the target, and
@@ -18,64 +18,6 @@ pub(crate) fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
-}
-
-/// What expires.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Subject {
-    Key,
-    Fields,
-}
-
-/// The time that a command sets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Time {
-    pub(crate) subject: Subject,
-    /// The position of the argument.
-    pub(crate) at: usize,
-    /// Its value in milliseconds.
-    pub(crate) ms: u64,
-    /// It counts from the arrival of the command. Servers before Redis 7.0 replicate such times.
-    pub(crate) is_relative: bool,
-    pub(crate) is_in_seconds: bool,
-}
-
-impl Time {
-    /// The time of a command, if it has one that is not negative.
-    pub(crate) fn of<'a>(args: impl Iterator<Item = &'a [u8]> + Clone) -> Option<Self> {
-        /// Each option, and the commands that take the same kind of time.
-        const KINDS: [(&str, &[&str], bool, bool); 4] = [
-            ("PXAT", &["PEXPIREAT", "HPEXPIREAT", "SPEXPIREAT"], false, false),
-            ("EXAT", &["EXPIREAT"], false, true),
-            ("PX", &["PEXPIRE", "PSETEX"], true, false),
-            ("EX", &["EXPIRE", "SETEX"], true, true),
-        ];
-        let name = args.clone().next()?;
-        let options = |from: usize| args.clone().enumerate().skip(from);
-        let (at, is_relative, is_in_seconds) = if is(name, "RESTORE") {
-            (2, !options(4).any(|(_, word)| is(word, "ABSTTL")), false)
-        } else if is_any(name, &["SET", "GETEX", "HSETEX"]) {
-            let options = options(if is(name, "SET") { 3 } else { 2 });
-            options.take_while(|(_, word)| !is(word, "FIELDS")).find_map(|(at, word)| {
-                let kind = KINDS.iter().find(|kind| is(word, kind.0))?;
-                Some((at + 1, kind.2, kind.3))
-            })?
-        } else {
-            KINDS.iter().find(|kind| is_any(name, kind.1)).map(|kind| (2, kind.2, kind.3))?
-        };
-        // For RESTORE, 0 means no time.
-        let time =
-            number(args.clone().nth(at)?).filter(|time| *time > 0 || !is(name, "RESTORE"))?;
-        let has_fields = is_any(name, &["HPEXPIREAT", "SPEXPIREAT", "HSETEX"]);
-        let subject = if has_fields { Subject::Fields } else { Subject::Key };
-        let ms = time.saturating_mul(if is_in_seconds { 1000 } else { 1 });
-        Some(Self { subject, at, ms, is_relative, is_in_seconds })
-    }
-
-    /// In milliseconds since 1970.
-    pub(crate) fn absolute_ms(self) -> u64 {
-        self.ms.saturating_add(if self.is_relative { now_ms() } else { 0 })
-    }
 }
 
 /// The earliest time at which each key has ever been set to expire, in a fixed amount of memory.
@@ -132,30 +74,6 @@ impl Expiring {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_time_of_a_command_is_found_in_every_notation() {
-        use Subject::{Fields, Key};
-        for (line, expected) in [
-            ("EXPIRE k 100", Some((Key, 100_000, true))),
-            ("setex k 100 v", Some((Key, 100_000, true))),
-            ("SET k v NX px 100", Some((Key, 100, true))),
-            ("GETEX k EX 100", Some((Key, 100_000, true))),
-            ("RESTORE k 100 v REPLACE", Some((Key, 100, true))),
-            ("RESTORE k 100 v ABSTTL", Some((Key, 100, false))),
-            ("PEXPIREAT k 100 GT", Some((Key, 100, false))),
-            ("SET k EX PXAT 100", Some((Key, 100, false))),
-            ("HPEXPIREAT k 100 FIELDS 1 f", Some((Fields, 100, false))),
-            ("HSETEX k FNX PXAT 100 FIELDS 1 f v", Some((Fields, 100, false))),
-            ("HSETEX k FIELDS 1 PXAT 100", None),
-            ("SET k EX", None),
-            ("GETEX k PERSIST", None),
-            ("RESTORE k 0 v", None),
-        ] {
-            let time = Time::of(line.split(' ').map(str::as_bytes));
-            assert_eq!(time.map(|it| (it.subject, it.ms, it.is_relative)), expected, "{line}");
-        }
-    }
 
     #[test]
     fn a_key_expires_soon_by_its_earliest_time_and_under_a_new_name() {

@@ -180,11 +180,12 @@ rows! {
         "a replica with more data than its `maxmemory`, if its master has a higher limit"
         "it is a note in `status`, and can be promoted"
         "it fails `status --check`, and its planned promotion is refused, until `risk acknowledge`";
-    /// Whether a clock that is off is a warning, and keeps a replica from a planned promotion.
+    /// Whether a clock that is off is a warning, and refuses what would lose keys by it.
     guards_clocks: bool = false, since V6 true,
         "a machine whose clock is off by over 2 s"
         "it is a note in `status`, and its servers can be promoted"
-        "it fails `status --check`, and a replica that is ahead gets no planned promotion";
+        "it fails `status --check`, a replica that is ahead gets no planned promotion, and a master \
+         no import or restore";
 }
 
 /// The chart's hooks read the setting themselves, so this row has no value.

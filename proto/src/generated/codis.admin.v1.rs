@@ -127,6 +127,9 @@ pub struct Status {
     /// The time on which most machines agree. Not set if they do not, and before release 0.6.
     #[prost(uint64, optional, tag = "23")]
     pub agreed_unix_ms: ::core::option::Option<u64>,
+    /// The addresses of the members, proxies and servers that `ClockOff` is about.
+    #[prost(string, repeated, tag = "24")]
+    pub clocks_off: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListOperationsRequest {}

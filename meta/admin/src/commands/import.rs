@@ -12,6 +12,7 @@ use codis_problems::Code;
 use codis_proto::admin::v1 as api;
 use codis_service::clock::{self, Reading};
 use codis_service::tls::{Dialing, ServerTls, TlsKeys};
+use codis_state::compatibility::Compatibility;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -165,6 +166,7 @@ impl From<ImportError> for Failure {
 impl Session {
     pub(super) async fn import(&mut self, import: Import) -> Result<(), Failure> {
         let Import { from, rdb, aof, scope, on_conflict, verify, resume, state, .. } = import;
+        self.check_clocks(&scope).await?;
         let settings = Settings {
             proxies: self.proxies(&scope).await?,
             scope: which(&scope)?,
@@ -328,7 +330,6 @@ impl Session {
     pub(super) async fn proxies(&mut self, scope: &Scope) -> Result<Vec<Server>, Failure> {
         let mut proxies = scope.to.clone();
         if proxies.is_empty() {
-            self.compare_clocks().await?;
             let known = self.list_proxies().await?;
             let models = known
                 .proxies
@@ -350,12 +351,24 @@ impl Session {
         Ok(proxies)
     }
 
-    /// Lets the product's time decide which keys have expired, and names the clocks that are off.
-    async fn compare_clocks(&mut self) -> Result<(), Failure> {
+    /// Lets the product's time decide which keys have expired. Refuses if a master has another.
+    pub(super) async fn check_clocks(&mut self, scope: &Scope) -> Result<(), Failure> {
+        if !scope.to.is_empty() {
+            return Ok(());
+        }
         let request = api::GetStatusRequest { brief: true };
         let status = self.client.call(request, Api::get_status).await?;
         for problem in status.problems.iter().filter(|it| Code::ClockOff.is_of(it)) {
             eprintln!("warning: {}", output::problem(problem));
+        }
+        let groups = status.groups.iter().flat_map(|it| &it.groups);
+        let mut masters = groups.filter_map(|group| Some(&group.servers.first()?.addr));
+        let is_guarded = Compatibility::of_status(&status).guards_clocks();
+        if let Some(master) = masters.find(|it| is_guarded && status.clocks_off.contains(it)) {
+            return Err(Failure::Said(format!(
+                "the clock of the master {master} differs from the others, so keys would expire at \
+                 wrong times. Nothing was done: synchronise the clocks"
+            )));
         }
         let Some(agreed) = status.agreed_unix_ms.and_then(Reading::of) else { return Ok(()) };
         clock::adopt(agreed);

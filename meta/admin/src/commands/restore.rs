@@ -232,6 +232,7 @@ impl Session {
             on_conflict = OnConflict::Replace;
         }
         let folder = &moment.spool_dir;
+        self.check_clocks(&scope).await?;
         let new = Settings::new(self.proxies(&scope).await?, folder);
         let settings = Settings { scope: which(&scope)?, verify, ..new };
         // With --to, there may be no metadata group to ask.

@@ -14,6 +14,7 @@ use super::spool::SpooledWrites;
 use super::{Options, snapshot};
 use crate::{BackupError, Result};
 use codis_client::resp;
+use codis_replication::expiry::Time;
 use codis_replication::rdb::SHARED_VERSION_MAX;
 use codis_replication::{Event, RdbReader, RdbWriter};
 use std::fs::File;
@@ -85,7 +86,13 @@ impl<'a> Replay<'a> {
                 let late = [&b"HPEXPIREAT"[..], command.arg(1), LATE, b"XX"].into_iter();
                 write(&encoded(&late.chain(command.args().skip(2)).collect::<Vec<_>>()))?;
             }
-            write(command.as_resp())
+            write(command.as_resp())?;
+            // Such a time would count from now.
+            let Some(time) = Time::of(command.args()).filter(|it| it.is_relative) else {
+                return Ok(());
+            };
+            let at_ms = time.absolute_ms(writes.time_of(&command)).min(i64::MAX as u64).to_string();
+            write(&encoded(&[b"PEXPIREAT", command.arg(1), at_ms.as_bytes()]))
         })?;
         file.flush().map_err(full)?;
         let databases = database_max.max(effects.database_max).max(writes.database) + 1;

@@ -23,6 +23,8 @@ pub(super) struct Spool {
     /// The offsets before and after it.
     start: u64,
     end: u64,
+    /// The offset and the time of each mark up to the moment, the oldest first.
+    marks: Vec<(u64, u64)>,
 }
 
 /// These segments of a series, in their order.
@@ -56,7 +58,8 @@ pub(super) async fn collect(
         let track = point.head.tracks.get(&group).ok_or_else(|| lacking(group))?;
         let snapshot = track.snapshot.clone().ok_or_else(|| lacking(group))?;
         let (file, start) = (tempfile::tempfile_in(folder).map_err(full)?, snapshot.offset);
-        groups.insert(group, (snapshot, Spool { file, folder: folder.into(), start, end: start }));
+        let spool = Spool { file, folder: folder.into(), start, end: start, marks: Vec::new() };
+        groups.insert(group, (snapshot, spool));
         first = first.min(track.since);
     }
     let log = &point.series.log[first.saturating_sub(1) as usize..point.number as usize];
@@ -74,9 +77,14 @@ pub(super) async fn collect(
                 return Err(lacking(*group));
             }
             // Writes that a failover has lost are overwritten.
-            let place = start.saturating_sub(spool.start);
+            let (place, end_before) = (start.saturating_sub(spool.start), spool.end);
             spool.file.write_all_at(&writes[before as usize..], place).map_err(full)?;
             spool.end = track.offset.max(spool.start);
+            if start < end_before {
+                spool.marks.retain(|(offset, _)| *offset <= start);
+            }
+            let marks = head.marks.iter();
+            spool.marks.extend(marks.filter_map(|it| Some((*it.offsets.get(group)?, it.unix_ms))));
         }
     }
     for ((group, (_, spool)), offset) in groups.iter_mut().zip(point.mark.offsets.values()) {
@@ -84,6 +92,7 @@ pub(super) async fn collect(
             return Err(lacking(*group));
         }
         spool.end = *offset;
+        spool.marks.push((u64::MAX, point.unix_ms()));
     }
     Ok(groups)
 }
@@ -114,7 +123,7 @@ impl SpooledWrites {
         &self,
         mut visit: impl FnMut(Command<'_>, u64) -> Result<()>,
     ) -> Result<()> {
-        let Spool { file, folder, start, end } = &self.spool;
+        let Spool { file, folder, start, end, .. } = &self.spool;
         let (mut stream, mut piece) = (CommandStream::new(*start), vec![0; PIECE_BYTES]);
         let mut database = self.database;
         while stream.received() < *end {
@@ -135,6 +144,12 @@ impl SpooledWrites {
             true => Ok(()),
             false => Err("the log of the backup ends within a command".to_owned().into()),
         }
+    }
+
+    /// The time of the first mark after a command.
+    pub(super) fn time_of(&self, command: &Command<'_>) -> u64 {
+        let marks = &self.spool.marks;
+        marks[marks.partition_point(|(offset, _)| *offset < command.offset)].1
     }
 
     fn is_left_out(&self, command: &Command<'_>, database: u64) -> bool {

@@ -4,7 +4,7 @@
 use super::hold::expiry_times;
 use super::keys::Use;
 use super::replay::once;
-use crate::expiry::Time;
+use crate::expiry::{Time, now_ms};
 use crate::lane::Lane;
 use crate::wire::is;
 use crate::write::{Existing, Item, write};
@@ -42,7 +42,7 @@ pub(super) async fn emulate(
             Ok(is_added && target.run(database, &[b"SREM", key, member]).await?)
         }
         (b"RESTORE", [_, _, dump, ..]) => {
-            let time = Time::of(words.iter().copied()).map(Time::absolute_ms);
+            let time = Time::of(words.iter().copied()).map(|time| time.absolute_ms(now_ms()));
             target.write(database, Item::dumped(key.to_vec(), Some(dump.to_vec()), time)).await
         }
         (b"HSETEX", [_, options @ ..]) => target.set_fields(from, options).await,

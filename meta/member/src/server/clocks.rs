@@ -34,6 +34,12 @@ struct Offset {
     ms: i64,
 }
 
+impl Offset {
+    fn is_off(&self) -> bool {
+        self.ms.abs() > TOLERANCE_MS
+    }
+}
+
 /// What the leader knows about clocks.
 #[derive(Default)]
 pub(super) struct Clocks {
@@ -105,7 +111,7 @@ impl Job for CompareClocks {
 
 fn problems(offsets: &[Offset], compatibility: Compatibility) -> Vec<Problem> {
     let mut machines = BTreeMap::<_, Vec<&Offset>>::new();
-    for one in offsets.iter().filter(|one| one.ms.abs() > TOLERANCE_MS) {
+    for one in offsets.iter().filter(|one| one.is_off()) {
         machines.entry((host_of(&one.address), one.ms > 0)).or_default().push(one);
     }
     let problem = |all: Vec<&Offset>| {
@@ -147,6 +153,12 @@ impl Clocks {
     /// One problem for each machine whose clock is off.
     pub(super) fn problems(&self, status: &api::Status) -> Vec<Problem> {
         problems(&self.offsets.lock(), Compatibility::of_status(status))
+    }
+
+    /// The addresses of the processes whose clocks are off.
+    pub(super) fn off(&self) -> Vec<String> {
+        let offsets = self.offsets.lock();
+        offsets.iter().filter(|one| one.is_off()).map(|one| one.address.clone()).collect()
     }
 
     pub(super) fn write(&self, page: &mut Page) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use codis_problems::{Problem, Severity, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_service::clock;
 use codis_state::losses;
 use codis_state::settings::{self, Setting};
 use tonic::{Request, Status};
@@ -85,7 +86,7 @@ async fn of(
                 risks: Some(risks.clone()),
                 standby: standby.status(data),
                 operations: Some(of_leader.list(data)),
-                agreed_unix_ms: codis_service::clock::agreed().map(|_| unix_ms()),
+                agreed_unix_ms: clock::agreed().filter(|it| it.is_certain).map(|_| unix_ms()),
                 ..api::Status::default()
             };
             // The slots include them already.
@@ -114,6 +115,7 @@ async fn of(
     found.extend(problems::unresolved(&status, serving.servers.names().failures()));
     found.extend(serving.certificates.problems(member.id, &status));
     found.extend(serving.clocks.problems(&status));
+    status.clocks_off = serving.clocks.off();
     let problems = problems::of(&status, found, troubles);
     Ok(with_problems(status, problems))
 }
