@@ -119,9 +119,8 @@ fn apply(product: &mut Product<'_>) -> Command {
 
 /// Lets the masters refuse to delete keys, or allows it again.
 fn set_unlink(product: &Product<'_>, rule: &str) {
-    for master in [0, 2] {
-        product.servers[master].client().run(&format!("ACL SETUSER default {rule}unlink"));
-    }
+    // The keys leave group 1. Their target needs UNLINK whenever a copy starts over.
+    product.servers[0].client().run(&format!("ACL SETUSER default {rule}unlink"));
 }
 
 /// Loses the metadata group and the proxies after a move, and restores a backup from before it.
