@@ -1095,9 +1095,9 @@ table! { (Severity, Effect, Remedy);
         "此产品拒绝写入，因为位于 {addresses} 的产品在没有完整副本的情况下被强制提升。某些键可能只存在于此产品中。\
          `codis-admin standby promote --force` 可使它重新成为主站点；`codis-admin standby follow` 则会丢弃它的数据";
     TwoPrimaries { addresses } Outage DataLoss None
-        "this product and the one at {addresses} were both promoted, and both take writes. Run `codis-admin standby \
-         follow` at the one whose writes can be discarded"
-        "此产品与位于 {addresses} 的产品都已被提升，且都在接受写入。请在可以丢弃写入的一方运行 `codis-admin standby \
+        "this product and the one at {addresses} both take writes. Run `codis-admin standby follow` at the one \
+         whose writes can be discarded"
+        "此产品与位于 {addresses} 的产品都在接受写入。请在可以丢弃写入的一方运行 `codis-admin standby \
          follow`";
 
     // Replies to calls about slots.

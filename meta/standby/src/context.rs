@@ -48,8 +48,9 @@ pub(crate) struct Seen {
     pub(crate) session: Weak<Session>,
 }
 
-pub(crate) fn change(step: Step) -> Change {
-    Change::PairingChange(pb::PairingChange { step: Some(step) })
+/// A step that no message of the other product has asked for.
+pub(crate) fn own(step: Step) -> pb::PairingChange {
+    pb::PairingChange { step: Some(step), pairing_id: 0 }
 }
 
 impl Context {
@@ -117,16 +118,25 @@ impl Context {
         if leads { self.read_stale().await } else { Err(StandbyError::NotLeader) }
     }
 
-    /// The pairing after a step. Nothing is changed.
-    pub(crate) async fn try_step(&self, step: Step) -> Result<Option<pb::Pairing>> {
-        let after = self.node.read_stale(|state| state.after(&change(step))).await?;
+    /// The pairing after a change. Nothing is changed.
+    pub(crate) async fn try_change(
+        &self,
+        change: pb::PairingChange,
+    ) -> Result<Option<pb::Pairing>> {
+        let after =
+            self.node.read_stale(|state| state.after(&Change::PairingChange(change))).await?;
         Ok(after?.pairing)
     }
 
-    /// Takes a step, and returns the state after it.
-    pub(crate) async fn step(&self, step: Step) -> Result<Arc<pb::State>> {
-        self.node.step(change(step)).await?;
+    /// Makes a change, and returns the state after it.
+    pub(crate) async fn change(&self, change: pb::PairingChange) -> Result<Arc<pb::State>> {
+        self.node.step(Change::PairingChange(change)).await?;
         self.read_stale().await
+    }
+
+    /// The same for an [`own`] step.
+    pub(crate) async fn step(&self, step: Step) -> Result<Arc<pb::State>> {
+        self.change(own(step)).await
     }
 
     /// Deletes the journal. Returns whether it is gone.

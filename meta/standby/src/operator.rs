@@ -8,16 +8,18 @@ use codis_problems::Code;
 use codis_proto::admin::v1::StandbyStatus;
 use codis_proto::admin::v1::change_standby_request::Follow;
 use codis_proto::meta::v1 as pb;
+use codis_proto::standby::v1::Site;
 use codis_state::compatibility::Compatibility;
+use codis_state::pairing::{self, messages};
+use codis_state::ranges;
 use codis_state::version::{V5, V6};
-use codis_state::{pairing, ranges};
 use futures_util::future::try_join_all;
 use pb::command::Change;
 use pb::pairing::Phase;
 use pb::pairing_change::{self, Empty, Promote, Step};
 use tokio::time::{Instant, sleep};
 
-use crate::context::change;
+use crate::context::own;
 use crate::error::Unfit;
 use crate::follower::Inspected;
 use crate::peer::{self, Greeted};
@@ -51,7 +53,9 @@ impl Standby {
             // The primary's applications come here after a switchover.
             step.compatibility = Compatibility::named(&site.compatibility, V5).release().to_owned();
         }
-        context.try_step(Step::Follow(step.clone())).await?;
+        let pairing_id = messages::pairing_id_with(&state, &site);
+        let change = |step| pb::PairingChange { step: Some(Step::Follow(step)), pairing_id };
+        context.try_change(change(step.clone())).await?;
         if site.phase() != Phase::Primary {
             return Err(StandbyError::NotPrimary);
         }
@@ -62,7 +66,7 @@ impl Standby {
         };
         let is_standby = pairing::access(&state) == pb::Access::Standby;
         let (mut with_keys, mut has_unnamed) = (Vec::new(), false);
-        let mut own = context.site(&state);
+        let mut asking = Site { pairing_id, ..context.site(&state) };
         for (group, server) in try_join_all(Vec::from_iter(servers.map(inspect))).await? {
             let (address, run_id) = (server.connection.address.clone(), server.run_id().to_owned());
             if site.run_ids.contains(&run_id) {
@@ -72,7 +76,7 @@ impl Standby {
                 has_unnamed |= !asked.wipe.contains(&address);
                 with_keys.push((address.clone(), server.keys()));
             }
-            own.servers.push(server.capacity());
+            asking.servers.push(server.capacity());
             step.expendable_runs.insert(address, run_id);
         }
         if has_unnamed {
@@ -81,12 +85,12 @@ impl Standby {
             return Err(has_keys(&with_keys, promoted));
         }
         if !is_dry {
-            own.product.iter_mut().for_each(|it| it.addresses.clone_from(&step.advertised));
+            asking.product.iter_mut().for_each(|it| it.addresses.clone_from(&step.advertised));
             let joined =
-                peer::reply(&address, ANSWER_MAX, client.join(context.request(own))).await?;
+                peer::reply(&address, ANSWER_MAX, client.join(context.request(asking))).await?;
             step.generation = joined.generation;
         }
-        Ok(change(Step::Follow(step)))
+        Ok(Change::PairingChange(change(step)))
     }
 
     /// The change that promotes the standby by force.
@@ -94,22 +98,22 @@ impl Standby {
     /// # Errors
     /// The product is no standby, or groups lack its newest moment.
     pub async fn promote(&self, is_partial: bool) -> Result<Change> {
-        let (context, step) = (&self.context, Step::Promote(Promote { is_partial }));
+        let (context, change) = (&self.context, own(Step::Promote(Promote { is_partial })));
         let state = context.read().await?;
         if pairing::phase(&state) == Phase::Standby && !is_partial {
-            context.try_step(step.clone()).await?;
+            context.try_change(change.clone()).await?;
             self.refuse_incomplete().await?;
         } else if self.status(&state).is_some_and(|it| it.connected && it.phase() == Phase::Standby)
         {
             return Err(StandbyError::PrimaryAnswers);
         }
-        Ok(change(step))
+        Ok(Change::PairingChange(change))
     }
 
     /// The change by which a primary forgets its standby.
     #[must_use]
     pub fn forget() -> Change {
-        change(Step::Forget(Empty {}))
+        Change::PairingChange(own(Step::Forget(Empty {})))
     }
 
     async fn refuse_incomplete(&self) -> Result<()> {

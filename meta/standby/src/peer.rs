@@ -6,12 +6,11 @@ use std::time::Duration;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
 use codis_proto::standby::v1::standby_client::StandbyClient;
-use codis_state::compatibility::Compatibility;
+use codis_state::pairing::messages::{self, cluster_of};
 use codis_state::pairing::{self, ADDRESSES_MAX};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use pb::pairing::Phase;
-use pb::pairing_change::{Heard, Step};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -33,11 +32,6 @@ pub(crate) struct Greeted {
     pub(crate) address: String,
     pub(crate) client: StandbyClient<Channel>,
     pub(crate) site: Site,
-}
-
-/// The cluster id of a site.
-pub(crate) fn cluster_of(site: &Site) -> u64 {
-    site.product.as_ref().map_or(0, |product| product.cluster)
 }
 
 /// The error of a call to the member at `address`.
@@ -79,21 +73,8 @@ pub(crate) fn reached_at(site: &Site, addresses: Vec<String>) -> pb::Peer {
 impl Context {
     /// What this product says about itself.
     pub(crate) fn site(&self, state: &pb::State) -> Site {
-        let pb::Pairing { phase, peer, advertised, generation, moment, .. } =
-            state.pairing.clone().unwrap_or_default();
-        let (product, cluster) = (state.product.clone(), state.cluster);
-        let servers = state.groups.values().flat_map(|group| &group.servers);
-        Site {
-            product: Some(pb::Peer { product, cluster, addresses: advertised, is_direct: false }),
-            members: self.host.members().into_iter().take(ADDRESSES_MAX).collect(),
-            phase,
-            generation,
-            moment,
-            peer_cluster: peer.map_or(0, |peer| peer.cluster),
-            run_ids: servers.map(|it| it.run_id.clone()).filter(|it| !it.is_empty()).collect(),
-            servers: Vec::new(),
-            compatibility: Compatibility::of(state).release().to_owned(),
-        }
+        let members = self.host.members().into_iter().take(ADDRESSES_MAX).collect();
+        Site { members, ..messages::site(state) }
     }
 
     /// A call with the link's password.
@@ -136,19 +117,16 @@ impl Context {
     /// Records what a site says about itself, if the two products are a pair.
     pub(crate) async fn hear(&self, site: &Site) -> Result<()> {
         let state = self.state();
-        let peer = state.pairing.as_ref().and_then(|pairing| pairing.peer.as_ref());
-        if peer.map(|it| it.cluster) != Some(cluster_of(site)) || site.peer_cluster != state.cluster
-        {
+        let Some(change) = messages::greeted(&state, site) else {
+            // The status must show whether it takes writes in another pairing.
+            if state.pairing.iter().flat_map(|it| &it.peer).any(|it| it.cluster == cluster_of(site))
+            {
+                self.seen.lock().peer = Some(site.clone());
+            }
             return Err(StandbyError::NotPaired);
-        }
-        let step = Step::Heard(Heard {
-            cluster: cluster_of(site),
-            generation: (site.phase() == Phase::Primary).then_some(site.generation),
-            moment: site.moment.clone(),
-            members: site.members.clone(),
-        });
-        if self.try_step(step.clone()).await? != state.pairing {
-            let after = self.step(step).await?;
+        };
+        if self.try_change(change.clone()).await? != state.pairing {
+            let after = self.change(change).await?;
             if pairing::phase(&after) == Phase::Deposed {
                 tracing::error!("the standby has been promoted: this product refuses writes");
             }

@@ -6,7 +6,8 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
 use codis_raft::node::unix_ms;
-use codis_state::{pairing, ranges};
+use codis_state::pairing::{self, messages};
+use codis_state::ranges;
 use pb::pairing::Phase;
 
 use crate::Standby;
@@ -62,7 +63,7 @@ impl Standby {
         let primary = peer.filter(|site| site.phase() == Phase::Primary);
         let first = match pairing::is_standby(state) {
             true => self.of_standby((state, pairing), primary.as_ref(), problem, &mut status),
-            false => self.of_primary(pairing, primary.as_ref(), problem, &mut status),
+            false => self.of_primary((state, pairing), primary.as_ref(), problem, &mut status),
         };
         status.problems.splice(..0, first);
         Some(status)
@@ -70,17 +71,20 @@ impl Standby {
 
     fn of_primary(
         &self,
-        pairing: &pb::Pairing,
+        (state, pairing): (&pb::State, &pb::Pairing),
         other_primary: Option<&Site>,
         problem: String,
         status: &mut api::StandbyStatus,
     ) -> Option<Problem> {
         if pairing.phase() == Phase::Deposed {
             return Some(deposed(pairing, pairing.moment.as_ref()));
-        } else if other_primary.is_some_and(|it| it.generation == pairing.generation) {
-            return Some(problem!(TwoPrimaries { addresses: addresses(pairing) }));
         }
         let seen = self.context.seen.lock();
+        // A greeting may arrive after its sender has begun to follow.
+        if seen.fed.feed.is_none() && other_primary.is_some_and(|it| messages::is_rival(state, it))
+        {
+            return Some(problem!(TwoPrimaries { addresses: addresses(pairing) }));
+        }
         let (progress, came) = seen.fed.progress.clone().unzip();
         let progress = progress.unwrap_or_default();
         (status.connected, status.moment_unix_ms) =

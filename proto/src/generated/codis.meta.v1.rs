@@ -140,6 +140,9 @@ pub struct State {
     pub import_id_last: u64,
     #[prost(uint64, tag = "40")]
     pub restore_id_last: u64,
+    /// The highest `Pairing.id` that the product has had. Since cluster version 6.
+    #[prost(uint64, tag = "41")]
+    pub pairing_id_last: u64,
 }
 /// A command that writes keys through the proxies: `import`, or `backup restore`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -237,6 +240,10 @@ pub struct Pairing {
     /// Why the last switchover was rolled back; empty if it was not.
     #[prost(string, tag = "14")]
     pub failure: ::prost::alloc::string::String,
+    /// Both products have the same one, and it is higher than all that either has had before. 0 if one
+    /// of them had a cluster version before 6 when they were paired.
+    #[prost(uint64, tag = "15")]
+    pub id: u64,
 }
 /// Nested message and enum types in `Pairing`.
 pub mod pairing {
@@ -2650,6 +2657,10 @@ pub struct GroupSyncFinish {
 /// A step of `State.pairing`. Since cluster version 5.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PairingChange {
+    /// For `follow`, `accept`, `heard` and `begin_yield`: the `Pairing.id` that the other product has
+    /// named. Since cluster version 6.
+    #[prost(uint64, tag = "14")]
+    pub pairing_id: u64,
     #[prost(
         oneof = "pairing_change::Step",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
@@ -2722,6 +2733,9 @@ pub mod pairing_change {
         /// The primary has yielded at this moment, so the standby is promoted.
         #[prost(bool, tag = "6")]
         pub is_last: bool,
+        /// The `Pairing.generation` of the primary that has sent it. Since cluster version 6.
+        #[prost(uint64, optional, tag = "7")]
+        pub generation: ::core::option::Option<u64>,
     }
     /// Servers of the standby serve their groups' reads.
     #[derive(Clone, PartialEq, ::prost::Message)]

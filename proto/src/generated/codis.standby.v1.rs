@@ -27,6 +27,12 @@ pub struct Site {
     /// Its setting `compatibility`; empty from release 0.5.
     #[prost(string, tag = "9")]
     pub compatibility: ::prost::alloc::string::String,
+    /// Its `Pairing.id`. In `Join`, the one that it asks for.
+    #[prost(uint64, tag = "10")]
+    pub pairing_id: u64,
+    /// As in State. Not set before cluster version 6.
+    #[prost(uint64, optional, tag = "11")]
+    pub pairing_id_last: ::core::option::Option<u64>,
 }
 /// What a server can load.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

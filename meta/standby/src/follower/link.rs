@@ -11,7 +11,7 @@ use codis_proto::standby::v1::demand::{self, Start, Want};
 use codis_proto::standby::v1::supply::{self, Begin, Heartbeat, OfGroup, SnapshotEnd, of_group};
 use codis_raft::node::unix_ms;
 use codis_service::backoff::Backoff;
-use codis_state::pairing;
+use codis_state::pairing::{self, messages};
 use pb::StreamPosition;
 use pb::pairing::Phase;
 use tokio::sync::mpsc;
@@ -83,6 +83,8 @@ struct Link {
     session: Arc<Session>,
     requests: BTreeMap<u32, Request>,
     serial: u64,
+    /// The primary's, when this connection began.
+    generation: u64,
     /// The last mark of this connection.
     mark: Option<Mark>,
     /// The clock of the heartbeats and marks of this connection.
@@ -93,9 +95,16 @@ struct Link {
 
 /// Keeps the link up until the standby is being promoted.
 pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
-    let (requests, mark, clock, finishing) = Default::default();
-    let mut link =
-        Link { session: Arc::clone(&session), requests, serial: 0, mark, clock, finishing };
+    let (requests, serial, generation, mark, clock, finishing) = Default::default();
+    let mut link = Link {
+        session: Arc::clone(&session),
+        requests,
+        serial,
+        generation,
+        mark,
+        clock,
+        finishing,
+    };
     let (context, mut pause) = (&session.context, Backoff::new(PAUSE_MIN, PAUSE_MAX));
     loop {
         let began = Instant::now();
@@ -124,10 +133,10 @@ impl Link {
     async fn follow(&mut self) -> Result<Infallible> {
         let context = Arc::clone(&self.session.context);
         let Greeted { address, mut client, site } = context.greet_peer().await?;
-        let pairing = context.pairing();
-        if pairing.hands_over || site.generation != pairing.generation {
+        if context.pairing().hands_over || !messages::is_in_step(&context.state(), &site) {
             return Err(StandbyError::NotPrimary);
         }
+        self.generation = site.generation;
         let (demands, outgoing) = mpsc::unbounded_channel();
         // A closed stream is noticed on its other half.
         let send = |what| drop(demands.send(Demand { what: Some(what) }));
@@ -312,7 +321,8 @@ impl Link {
             return Err(StandbyError::Protocol("an incomplete mark"));
         };
         let age = self.age(mark.stream_ms.unwrap_or(moment.unix_ms));
-        let mark = self.mark.insert(Mark { moment, layout, users, is_last: mark.is_last, age });
+        let (is_last, generation) = (mark.is_last, self.generation);
+        let mark = self.mark.insert(Mark { moment, layout, users, is_last, generation, age });
         let marks = &mut self.session.model.lock().marks;
         if marks.len() >= MARKS_MAX {
             // The oldest ones are the next to be complete.

@@ -31,6 +31,7 @@ pub(super) struct Mark {
     pub(super) layout: Arc<pb::Layout>,
     pub(super) users: Arc<pb::UserList>,
     pub(super) is_last: bool,
+    pub(super) generation: u64,
     pub(super) age: Age,
 }
 

@@ -61,6 +61,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
             layout: is_new_layout.then(|| pb::Layout::clone(&mark.layout)),
             users: has_new_users.then(|| pb::UserList::clone(&mark.users)),
             is_last: mark.is_last,
+            generation: Some(mark.generation),
         };
         let now = context.step(Step::Release(release)).await?;
         if is_new_layout && now.epoch != state.epoch && !mark.is_last {

@@ -12,6 +12,7 @@ use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::supply::{Heartbeat, Mark, What};
 use codis_proto::standby::v1::{Demand, Supply, demand};
 use codis_raft::node::unix_ms;
+use codis_state::pairing::messages::cluster_of;
 use codis_state::placement_rules::groups_with_slots;
 use codis_state::{pairing, scripts};
 use futures_util::stream::poll_fn;
@@ -25,7 +26,7 @@ use tonic::{Status, Streaming};
 
 use super::group;
 use crate::context::Context;
-use crate::{Result, Standby, StandbyError, peer};
+use crate::{Result, Standby, StandbyError};
 
 /// How many messages of each kind wait for the link. That bounds the leader's memory.
 const QUEUED_MAX: usize = 8;
@@ -46,6 +47,7 @@ pub(super) struct Feed {
     pub(super) context: Arc<Context>,
     /// The cluster id of the standby.
     pub(super) standby: u64,
+    pairing_id: u64,
     /// Its newest moment. If it has none, that at which this stream began.
     pub(super) moment: Mutex<pb::Moment>,
     began: Instant,
@@ -60,12 +62,13 @@ pub(super) struct Feed {
     problem: Mutex<String>,
 }
 
-/// Whether the product has writes for this standby.
-fn is_source(state: &pb::State, standby: u64) -> bool {
+/// Whether the product has writes for the standby of a pairing.
+fn is_source(state: &pb::State, standby: u64, pairing_id: u64) -> bool {
     state.pairing.as_ref().is_some_and(|it| {
         let is_primary = matches!(it.phase(), Phase::Primary | Phase::Yielding);
         let has_yielded = it.phase() == Phase::Standby && it.hands_over;
-        (is_primary || has_yielded) && it.peer.as_ref().is_some_and(|it| it.cluster == standby)
+        let is_peer = it.peer.as_ref().is_some_and(|peer| peer.cluster == standby);
+        (is_primary || has_yielded) && is_peer && it.id == pairing_id
     })
 }
 
@@ -87,10 +90,10 @@ impl Standby {
         let Ok(Ok(Some(Demand { what: Some(demand::What::Hello(caller)) }))) = first else {
             return Err(StandbyError::Protocol("no greeting"));
         };
-        let (context, standby) = (Arc::clone(&self.context), peer::cluster_of(&caller));
+        let (context, standby) = (Arc::clone(&self.context), cluster_of(&caller));
         context.read().await?;
         context.hear(&caller).await?;
-        if !is_source(&context.state(), standby) {
+        if !is_source(&context.state(), standby, caller.pairing_id) {
             return Err(StandbyError::NotPrimary);
         }
         let threads = context.threads()?;
@@ -103,6 +106,7 @@ impl Standby {
         let feed = Feed {
             context,
             standby,
+            pairing_id: caller.pairing_id,
             moment: caller.moment.unwrap_or(now).into(),
             began: Instant::now(),
             control,
@@ -135,7 +139,7 @@ impl Feed {
             _ = self.send_heartbeats() => {}
             _ = self.send_marks() => {}
             () = self.control.closed() => {}
-            _ = context.until(|state| !is_source(state, self.standby)) => {}
+            _ = context.until(|state| !is_source(state, self.standby, self.pairing_id)) => {}
             () = async { drop(feeds.wait_for(|last| *last != number).await) } => {}
             () = async { drop(standing.wait_for(|it| !it.leads || it.term != term).await) } => {}
         }

@@ -19,6 +19,7 @@ use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
 use codis_proto::standby::v1::demand::Progress;
 use codis_state::pairing;
+use codis_state::pairing::messages::{asked_by, cluster_of};
 use futures_util::future::join_all;
 use pb::pairing::Phase;
 use pb::pairing_change::Step;
@@ -68,7 +69,7 @@ async fn keep_greeting(context: &Context) {
 async fn check_way_back(context: &Context, caller: &Site, addresses: &[String]) -> Result<()> {
     let greeted = timeout(CHECKS_MAX, context.greet(addresses)).await;
     let error = match greeted.unwrap_or_else(|_| Err(peer::silent(&addresses.join(", ")))) {
-        Ok(it) if peer::cluster_of(&it.site) == peer::cluster_of(caller) => return Ok(()),
+        Ok(it) if cluster_of(&it.site) == cluster_of(caller) => return Ok(()),
         Ok(Greeted { address, .. }) => {
             StandbyError::Unreachable { address, why: "another product answers there".to_owned() }
         }
@@ -88,9 +89,9 @@ impl Standby {
         let advertised = caller.product.clone().unwrap_or_default().addresses;
         let addresses = if advertised.is_empty() { caller.members.clone() } else { advertised };
         let standby = peer::reached_at(caller, addresses);
-        let step = Step::Accept(standby.clone());
+        let change = asked_by(caller, Step::Accept(standby.clone()));
         // Members of an older release must not get a change that they cannot read.
-        self.context.try_step(step.clone()).await?;
+        self.context.try_change(change.clone()).await?;
         let masters = state.groups.values().filter_map(|group| group.servers.first());
         let inspect = |it: &pb::Server| {
             let address = it.address.clone();
@@ -103,6 +104,6 @@ impl Standby {
             caller.servers.iter().try_for_each(|server| master.fits(server))?;
         }
         way_back?;
-        Ok(self.context.site(&*self.context.step(step).await?))
+        Ok(self.context.site(&*self.context.change(change).await?))
     }
 }

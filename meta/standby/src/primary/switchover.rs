@@ -10,11 +10,11 @@ use codis_backup::capture::cut_after;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
 use codis_raft::node::unix_ms;
-use codis_state::pairing;
+use codis_state::pairing::{self, messages};
 use codis_state::placement_rules::groups_with_slots;
 use futures_util::future::try_join_all;
 use pb::pairing::Phase;
-use pb::pairing_change::{Empty, Step};
+use pb::pairing_change::Step;
 use tokio::time::{sleep, timeout};
 
 use super::feed::moment_of;
@@ -77,12 +77,10 @@ impl Standby {
         };
         let _ = timeout(SYNCS_MAX, context.until(is_synced)).await;
         let state = context.state();
-        if caller.phase() != Phase::Standby || caller.generation != context.pairing().generation {
-            return Err(StandbyError::NotPrimary);
-        }
+        let change = messages::asked_to_yield(&state, caller).ok_or(StandbyError::NotPrimary)?;
         if pairing::phase(&state) == Phase::Primary {
             // Whatever is known to fail must fail before any client waits.
-            context.try_step(Step::BeginYield(Empty {})).await?;
+            context.try_change(change.clone()).await?;
             losses::refuse(&state, &caller.moment.clone().unwrap_or_default())?;
             let standby = context.pairing().peer.unwrap_or_default();
             check_way_back(context, caller, &standby.addresses).await?;
@@ -91,7 +89,7 @@ impl Standby {
             let owners = groups_with_slots(&state);
             let masters = owners.iter().filter_map(|id| state.groups.get(id)?.servers.first());
             try_join_all(masters.map(|it| Inspected::at(context, &it.address))).await?;
-            context.step(Step::BeginYield(Empty {})).await?;
+            context.change(change).await?;
         }
         let mut standing = context.node.standing();
         let state = tokio::select! {

@@ -11,10 +11,11 @@ use pb::RefusalCode as Code;
 use pb::pairing::Phase;
 use pb::pairing_change::{Incomplete, Release, Serve, Staff};
 
-use super::{SWITCHOVER_GENERATIONS, as_stored, check_moment, get_mut, in_phase};
+use super::roles::{Event, Role};
+use super::{as_stored, check_moment, get_mut, in_phase};
 use crate::limits::SLOT_COUNT;
 use crate::refusal::Refusal;
-use crate::{groups, identity, placement_rules, slots, spares, sync, users};
+use crate::{groups, identity, placement_rules, slots, spares, sync, users, version};
 
 /// The layout of a primary at a moment between two of its states, which serve all keys alike.
 #[must_use]
@@ -140,6 +141,11 @@ pub(super) fn release(data: &mut pb::State, step: &Release) -> Result<(), Refusa
             && layout.placement == data.placement
     };
     let layout = layout.filter(|layout| !is_current(layout));
+    if step.is_last {
+        let generation = step.generation.filter(|_| data.version >= version::V6);
+        let generation = generation.unwrap_or(pairing.generation);
+        Role::of(data).after(Event::LastMoment { generation })?.store(data);
+    }
     if let Some(list) = &step.users {
         data.users.clone_from(&list.users);
     }
@@ -148,10 +154,6 @@ pub(super) fn release(data: &mut pb::State, step: &Release) -> Result<(), Refusa
         (step.after + 1, step.holder, Some(moment));
     if layout.is_some() {
         (pairing.pending, pairing.pending_since) = (layout, pairing.releases);
-    }
-    if step.is_last {
-        pairing.set_phase(Phase::Promoting);
-        pairing.generation += SWITCHOVER_GENERATIONS;
     }
     Ok(())
 }

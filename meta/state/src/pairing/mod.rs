@@ -1,17 +1,12 @@
 //! A product's part in a pair of a primary and its standby.
 //!
-//! ```text
-//!            begin_yield            end_yield             promote, or the last release
-//! PRIMARY ───────────────> YIELDING ─────────> STANDBY ─────────────────────> PROMOTING
-//!    │  ▲ <─────────────── abort_yield            ▲                               │
-//!    │  └─────────────────────────────────────────┼────────────── promoted ───────┘
-//!    └──> DEPOSED ─────────── follow ─────────────┘
-//!   heard
-//! ```
-//!
-//! This file has the roles, and `mirror` the steps by which a standby keeps up with its primary.
+//! - `roles` decides which of the two takes writes, and [`messages`] is what they tell each other.
+//! - `mirror` has the steps by which a standby keeps up with its primary.
+//! - This file has what a new role means for the product's servers and operations.
 
+pub mod messages;
 mod mirror;
+mod roles;
 
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -27,13 +22,10 @@ use crate::{groups, identity, sync, text, version};
 
 pub(crate) use mirror::{is_changing, lose_reader};
 pub use mirror::{layout_of, owners};
+use roles::{Event, Role, SWITCHOVER_GENERATIONS};
 
 /// How many addresses of the other product are kept.
 pub const ADDRESSES_MAX: usize = 16;
-
-/// How far a promotion raises the generation. A forced one wins against a switchover.
-const SWITCHOVER_GENERATIONS: u64 = 1;
-const FORCED_GENERATIONS: u64 = 2;
 
 /// The phase of a product. One without a pairing is a primary.
 #[must_use]
@@ -115,29 +107,27 @@ pub(crate) fn change(data: &mut pb::State, change: &pb::PairingChange) -> Result
     version::need(data, version::V5, "a product cannot have a standby")?;
     let step = change.step.as_ref();
     let step = step.ok_or_else(|| Refusal::new(Code::Malformed, "the step is missing: report it"));
+    // Members of an older release do not read it.
+    let id = if data.version >= version::V6 { change.pairing_id } else { 0 };
+    let role = Role::of(data);
     match step? {
-        Step::Follow(step) => follow(data, step),
-        Step::Accept(peer) => accept(data, peer),
-        Step::Forget(_) => {
-            in_phase(data, &[Phase::Primary], "only a primary can forget its standby")?;
-            data.pairing = None;
-            Ok(())
-        }
-        Step::Heard(step) => heard(data, step),
+        Step::Follow(step) => Refusal::whole(data, |data| follow(data, id, step)),
+        Step::Accept(peer) => accept(data, id, peer),
+        Step::Forget(_) => role.after(Event::Forget).map(|role| role.store(data)),
+        Step::Heard(step) => heard(data, id, step),
         Step::Staff(step) => Refusal::whole(data, |data| mirror::staff(data, step)),
         Step::Release(step) => mirror::release(data, step),
         Step::Serve(step) => mirror::serve(data, step),
         Step::Incomplete(step) => mirror::note_incomplete(data, step),
         Step::BeginYield(_) => {
-            in_phase(data, &[Phase::Primary], "only a primary can step down")?;
+            let role = role.after(Event::BeginYield { id })?;
             admit_switchover(data)?;
-            get_mut(data).set_phase(Phase::Yielding);
+            role.store(data);
             get_mut(data).failure.clear();
             Ok(())
         }
         Step::AbortYield(reason) => {
-            in_phase(data, &[Phase::Yielding], "no switchover can be rolled back")?;
-            get_mut(data).set_phase(Phase::Primary);
+            role.after(Event::AbortYield)?.store(data);
             get_mut(data).failure = text::reason(reason);
             Ok(())
         }
@@ -153,17 +143,8 @@ fn in_phase<'a>(
     phases: &[Phase],
     rule: &str,
 ) -> Result<&'a pb::Pairing, Refusal> {
-    let is = match data.pairing.as_ref().map(|it| (it, it.phase())) {
-        Some((pairing, phase)) if phases.contains(&phase) => return Ok(pairing),
-        None => "is no standby, and has none",
-        Some((_, Phase::Primary)) => "is the primary",
-        Some((_, Phase::Yielding)) => "is stepping down in a switchover",
-        Some((_, Phase::Standby)) => "is a standby",
-        Some((_, Phase::Promoting)) => "is being promoted",
-        Some((_, Phase::Deposed)) => "has been replaced as the primary",
-    };
-    let message = format!("{rule}, but this product {is}: see `codis-admin standby status`");
-    Err(Refusal::new(Code::StandbyPhase, message))
+    Role::of(data).need(phases, rule)?;
+    Ok(data.pairing.as_ref().expect("a product with a phase has a pairing"))
 }
 
 fn get_mut(data: &mut pb::State) -> &mut pb::Pairing {
@@ -216,14 +197,16 @@ fn admit_switchover(data: &pb::State) -> Result<(), Refusal> {
     Err(Refusal::new(Code::StandbyPhase, message))
 }
 
-fn follow(data: &mut pb::State, step: &Follow) -> Result<(), Refusal> {
+fn follow(data: &mut pb::State, id: u64, step: &Follow) -> Result<(), Refusal> {
     let peer = step.peer.clone().unwrap_or_default();
     check_peer(data, &peer)?;
     check_addresses(&step.advertised)?;
     step.expendable_runs.iter().try_for_each(|(at, run)| identity::check_run(at, run))?;
-    if data.pairing.is_some() {
-        let phases = [Phase::Primary, Phase::Standby, Phase::Deposed];
-        in_phase(data, &phases, "only a product at rest can begin to follow")?;
+    let before = Role::of(data);
+    let role = before.after(Event::Follow { id, generation: step.generation })?;
+    if data.version >= version::V6 {
+        // It takes the primary's slots, so it does not matter who has owned its own.
+        data.restored = None;
     }
     admit_switchover(data)?;
     if data.version >= version::V6 && !step.compatibility.is_empty() {
@@ -231,18 +214,14 @@ fn follow(data: &mut pb::State, step: &Follow) -> Result<(), Refusal> {
         crate::settings::set_values(data, &[setting].into())?;
     }
     // A repeated command keeps the data that it has copied.
-    let is_repeated = access(data) == pb::Access::Standby;
     let known = data.pairing.take().unwrap_or_default();
-    let known = match is_repeated {
+    let known = match before.is_following() {
         true => known,
-        false => pb::Pairing {
-            phase: Phase::Standby.into(),
-            releases: known.releases,
-            ..pb::Pairing::default()
-        },
+        false => pb::Pairing { releases: known.releases, ..pb::Pairing::default() },
     };
-    let (advertised, generation) = (step.advertised.clone(), step.generation);
-    data.pairing = Some(pb::Pairing { peer: Some(peer), advertised, generation, ..known });
+    let advertised = step.advertised.clone();
+    data.pairing = Some(pb::Pairing { peer: Some(peer), advertised, ..known });
+    role.store(data);
     for server in data.groups.values_mut().flat_map(|group| &mut group.servers) {
         let run = step.expendable_runs.get(&server.address);
         server.expendable_run = run.cloned().unwrap_or_default();
@@ -250,44 +229,44 @@ fn follow(data: &mut pb::State, step: &Follow) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn accept(data: &mut pb::State, peer: &pb::Peer) -> Result<(), Refusal> {
-    if data.pairing.is_some() {
-        in_phase(data, &[Phase::Primary], "only a primary can have a standby")?;
+fn accept(data: &mut pb::State, id: u64, peer: &pb::Peer) -> Result<(), Refusal> {
+    let role = Role::of(data);
+    if role.phase == Some(Phase::Primary) {
+        // Another standby is the better reason for a refusal than another id.
+        check_peer(data, peer)?;
     }
+    let role = role.after(Event::Accept { id })?;
     check_peer(data, peer)?;
-    data.pairing.get_or_insert_default().peer = Some(peer.clone());
+    role.store(data);
+    get_mut(data).peer = Some(peer.clone());
     Ok(())
 }
 
-fn heard(data: &mut pb::State, step: &Heard) -> Result<(), Refusal> {
+fn heard(data: &mut pb::State, id: u64, step: &Heard) -> Result<(), Refusal> {
     check_addresses(&step.members)?;
     step.moment.iter().try_for_each(check_moment)?;
     let moment = step.moment.clone().map(|moment| as_stored(data, moment));
-    let pairing = data.pairing.as_mut().filter(|it| peer_cluster(it) == step.cluster);
+    let pairing =
+        data.pairing.as_ref().filter(|it| (peer_cluster(it), it.id) == (step.cluster, id));
     let pairing = pairing.ok_or_else(|| {
         Refusal::new(Code::StandbyPhase, "the two products are not paired: see their status")
     })?;
+    let (before, has_all_writes) = (Role::of(data), has_handed_over(pairing, step.moment.as_ref()));
+    let role = match step.generation {
+        Some(generation) => before.after(Event::HeardOfPrimary { generation, has_all_writes })?,
+        None => before,
+    };
+    role.store(data);
+    let pairing = get_mut(data);
     if let Some(peer) = pairing.peer.as_mut().filter(|it| it.is_direct && !step.members.is_empty())
     {
         peer.addresses.clone_from(&step.members);
     }
-    let is_newer = |generation: &u64| *generation > pairing.generation;
-    // A promotion is completed first, and the next greeting settles the rest.
-    let Some(generation) = step.generation.filter(is_newer) else { return Ok(()) };
-    let has_no_own_writes = !pairing.hands_over || has_handed_over(pairing, step.moment.as_ref());
-    match pairing.phase() {
-        Phase::Promoting => return Ok(()),
-        Phase::Standby if has_no_own_writes => {
-            (pairing.hands_over, pairing.last_writes) = (false, None);
-        }
-        // It keeps its last writes until an operator decides. Its servers are replicas already.
-        Phase::Standby => return Ok(()),
-        Phase::Primary | Phase::Yielding | Phase::Deposed => {
-            pairing.set_phase(Phase::Deposed);
-            pairing.moment = moment;
-        }
+    match role.phase {
+        _ if role == before => {}
+        Some(Phase::Deposed) => pairing.moment = moment,
+        _ => pairing.last_writes = None,
     }
-    pairing.generation = generation;
     Ok(())
 }
 
@@ -312,7 +291,7 @@ fn as_stored(data: &pb::State, moment: pb::Moment) -> pb::Moment {
 }
 
 fn end_yield(data: &mut pb::State, last_writes: &pb::Moment) -> Result<(), Refusal> {
-    in_phase(data, &[Phase::Yielding], "only a primary in a switchover can become its standby")?;
+    let role = Role::of(data).after(Event::EndYield)?;
     check_moment(last_writes)?;
     admit_switchover(data)?;
     let master = |group: &pb::Group| Some((group.id, group.servers.first()?.run_id.clone()));
@@ -326,43 +305,38 @@ fn end_yield(data: &mut pb::State, last_writes: &pb::Moment) -> Result<(), Refus
         }
     }
     let last_writes = as_stored(data, last_writes.clone());
+    role.store(data);
     let pairing = get_mut(data);
-    pairing.set_phase(Phase::Standby);
-    (pairing.hands_over, pairing.moment, pairing.runs) = (true, None, runs);
-    pairing.last_writes = Some(last_writes);
+    (pairing.moment, pairing.runs, pairing.last_writes) = (None, runs, Some(last_writes));
     Ok(())
 }
 
 fn promote(data: &mut pb::State, Promote { is_partial }: Promote) -> Result<(), Refusal> {
-    let phases = [Phase::Standby, Phase::Promoting, Phase::Deposed];
-    let pairing = in_phase(data, &phases, "only a standby can be promoted")?;
-    let phase = pairing.phase();
-    let has_data = pairing.moment.is_some() || phase == Phase::Deposed;
+    let role = Role::of(data).after(Event::Force)?;
+    let was_deposed = phase(data) == Phase::Deposed;
+    let has_data = get_mut(data).moment.is_some() || was_deposed;
     Refusal::unless(is_partial || has_data, Code::StandbyPhase, || {
         "the standby has no complete copy yet. With --partial, it takes writes on the data that \
          its servers have"
             .into()
     })?;
-    let pairing = get_mut(data);
-    if phase != Phase::Promoting {
-        pairing.generation += FORCED_GENERATIONS;
-    }
-    match phase {
-        // Its servers are masters still.
-        Phase::Deposed => {
-            pairing.set_phase(Phase::Primary);
-            pairing.moment = None;
-        }
-        _ => {
-            pairing.set_phase(Phase::Promoting);
-            pairing.is_partial |= is_partial;
-        }
+    role.store(data);
+    match was_deposed {
+        true => get_mut(data).moment = None,
+        false => get_mut(data).is_partial |= is_partial,
     }
     Ok(())
 }
 
+/// Makes the product the primary, without what only a standby needs.
+fn become_primary(data: &mut pb::State, role: Role, moment: Option<pb::Moment>) {
+    let pb::Pairing { peer, advertised, releases, .. } = std::mem::take(get_mut(data));
+    data.pairing = Some(pb::Pairing { peer, advertised, moment, releases, ..Default::default() });
+    role.store(data);
+}
+
 fn promoted(data: &mut pb::State, step: &Promoted) -> Result<(), Refusal> {
-    in_phase(data, &[Phase::Promoting], "no promotion can be completed")?;
+    let role = Role::of(data).after(Event::Promoted)?;
     mirror::apply_pending(data)?;
     for address in step.masters.keys() {
         mirror::put_first(data, address)?;
@@ -392,11 +366,9 @@ fn promoted(data: &mut pb::State, step: &Promoted) -> Result<(), Refusal> {
             };
         }
     }
-    let pb::Pairing { peer, advertised, generation, moment, releases, .. } = get_mut(data).clone();
     // Without a moment, the former primary keeps its data.
-    let moment = moment.filter(|_| step.is_exact);
-    let kept = pb::Pairing { peer, advertised, generation, moment, releases, ..Default::default() };
-    data.pairing = Some(kept);
+    let moment = get_mut(data).moment.take().filter(|_| step.is_exact);
+    become_primary(data, role, moment);
     for (address, run_id) in &step.replicas {
         if groups::find(data, address).is_some() {
             // A server that cannot be synced must not hold up the promotion. `status` names it.
@@ -424,10 +396,10 @@ pub(crate) fn restore(data: &mut pb::State, check: Option<&pb::RestoreCheck>) {
     }
     if was_promoted {
         let is_counted = phase(data) == Phase::Promoting;
-        let pb::Pairing { peer, advertised, generation, releases, .. } = get_mut(data).clone();
-        let generation = generation + if is_counted { 0 } else { SWITCHOVER_GENERATIONS };
-        let kept = pb::Pairing { peer, advertised, generation, releases, ..Default::default() };
-        data.pairing = Some(kept);
+        let role = Role::of(data);
+        let generation = role.generation + if is_counted { 0 } else { SWITCHOVER_GENERATIONS };
+        let role = Role { phase: Some(Phase::Primary), hands_over: false, generation, ..role };
+        become_primary(data, role, None);
     }
 }
 
@@ -437,6 +409,7 @@ pub(crate) fn check(data: &pb::State) -> Result<(), String> {
     let is_sound = data.version >= version::V5
         && Phase::try_from(pairing.phase).is_ok()
         && pairing.peer.is_some()
+        && pairing.id <= data.pairing_id_last
         && pairing.pending.as_ref().is_none_or(|it| mirror::check_layout(it).is_ok());
     if is_sound { Ok(()) } else { Err("its pairing with another product".into()) }
 }

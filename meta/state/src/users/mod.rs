@@ -190,6 +190,7 @@ pub fn hide_passwords(change: &mut Change) {
         }
         Change::PairingChange(pb::PairingChange {
             step: Some(pb::pairing_change::Step::Release(release)),
+            ..
         }) => release.users.iter_mut().for_each(|it| forget_passwords(&mut it.users)),
         _ => {}
     }

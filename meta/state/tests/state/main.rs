@@ -23,6 +23,7 @@ mod released;
 mod requests;
 mod restore;
 mod shadow;
+mod sites;
 mod slots;
 mod syncs;
 mod topologies;

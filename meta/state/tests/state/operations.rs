@@ -12,7 +12,7 @@ use crate::changes::*;
 use crate::cluster::{Cluster, address};
 
 fn pairing(step: Step) -> Change {
-    Change::PairingChange(pb::PairingChange { step: Some(step) })
+    Change::PairingChange(pb::PairingChange { step: Some(step), pairing_id: 0 })
 }
 
 fn advance_rules(cluster: &mut Cluster, step: PlacementStep, phase_epoch: u64) -> u64 {

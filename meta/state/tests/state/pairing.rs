@@ -12,7 +12,7 @@ use pb::pairing_change::{Release, Serve, Staff, Step};
 const OTHER: u64 = CLUSTER + 1;
 
 fn step(step: Step) -> Change {
-    Change::PairingChange(pb::PairingChange { step: Some(step) })
+    Change::PairingChange(pb::PairingChange { step: Some(step), pairing_id: 0 })
 }
 
 fn peer() -> pb::Peer {

@@ -6,6 +6,16 @@ use super::{
 };
 use crate::bed::{Bed, json, key_of};
 use codis_testbed::{Redis, Value, eventually};
+use std::time::Duration;
+
+/// Loses a site's metadata group, and restores it from a file.
+fn restore(site: &mut Bed, file: &str) {
+    site.group.members[0].kill();
+    std::fs::remove_dir_all(site.group.members[0].data_dir()).expect("it is there");
+    site.group.members[0].restart();
+    site.proxies[0] = codis_testbed::Proxy::launch(&site.proxy_options().shards(1));
+    site.admin.run(&format!("meta restore {file} --confirm"));
+}
 
 #[test]
 fn a_forced_promotion_has_one_moment_and_the_former_primary_keeps_its_later_writes() {
@@ -199,27 +209,63 @@ fn a_restored_metadata_group_has_the_role_that_its_servers_show() {
     let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
     let file = folder.path().join("backup").display().to_string();
     sites.east.admin.run(&format!("meta backup {file}"));
-    let restore = |east: &mut Bed| {
-        east.group.members[0].kill();
-        std::fs::remove_dir_all(east.group.members[0].data_dir()).expect("it is there");
-        east.group.members[0].restart();
-        east.proxies[0] = codis_testbed::Proxy::launch(&east.proxy_options().shards(1));
-        east.admin.run(&format!("meta restore {file} --confirm"));
-    };
     let Sites { west, east, .. } = &mut sites;
     client(west).run("SET a 1");
     catch_up(east);
-    restore(east);
+    restore(east, &file);
     catch_up(east);
     assert_eq!(contents(east), contents(west));
 
     east.admin.run("standby switchover --confirm");
     assert_eq!(client(east).run("SET a 2"), Value::ok());
     await_replicas(east);
-    restore(east);
+    restore(east, &file);
     assert_eq!(status(east)["phase"], "PHASE_PRIMARY");
     eventually("it serves", || east.proxies[0].admin("/healthz").status == 200);
     eventually("it takes writes", || client(east).run("INCR a") == Value::Integer(3));
     catch_up(west);
     assert_eq!(contents(east), contents(west));
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn twenty_drills_of_a_promotion_never_stop_the_primary() {
+    let sites = Sites::following([1, 1]);
+    let Sites { west, east, .. } = &sites;
+    // A greeting of the promoted site is then still on its way when that follows again.
+    sites.relays.iter().flatten().for_each(|relay| relay.set_delay(Duration::from_millis(75)));
+    let wipe = Vec::from_iter(east.servers.iter().flatten().map(Redis::address)).join(",");
+    let bank = Bank::open(west);
+    for _ in 0..20 {
+        west.admin.run("standby remove --confirm");
+        east.admin.run("standby promote --force --confirm");
+        await_replicas(east);
+        std::thread::sleep(Duration::from_millis(fastrand::u64(..1000)));
+        east.admin.run(&format!("{} --wipe {wipe}", sites.follow_command(1)));
+        catch_up(east);
+    }
+    let (times, error) = bank.close();
+    assert_eq!(error, None);
+    catch_up(east);
+    assert_eq!(Bank::transfers_at(east), times.len());
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_former_primary_that_is_restored_from_before_its_switchover_follows_again() {
+    let mut sites = Sites::following([1, 1]);
+    let follow = sites.follow_command(0);
+    let Sites { west, east, .. } = &mut sites;
+    let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
+    let file = folder.path().join("backup").display().to_string();
+    west.admin.run(&format!("meta backup {file}"));
+    east.admin.run("standby switchover --confirm");
+    assert_eq!(client(east).run("SET a 1"), Value::ok());
+    catch_up(west);
+    restore(west, &file);
+    eventually("it knows that it is replaced", || has_problem(west, "PrimaryDeposed"));
+    let wipe = Vec::from_iter(west.servers.iter().flatten().map(Redis::address)).join(",");
+    west.admin.run(&format!("{follow} --wipe {wipe}"));
+    catch_up(west);
+    assert_eq!(contents(west), contents(east));
 }
