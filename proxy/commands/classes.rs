@@ -182,7 +182,7 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
     ("echo", "Echo", ""),
     ("quit", "Quit", ""),
     ("reset", "Reset", ""),
-    ("role", "Role", "always a master without replicas"),
+    ("role", "Role", "a master without replicas, or a replica at a standby"),
     ("time", "Time", "the clock of the proxy's machine"),
     ("command", "Command", "only the commands that the proxy supports"),
     ("command|count", "CommandCount", "only the commands that the proxy supports"),

@@ -13,7 +13,7 @@ const MEMBER_READS: &str = "/ /healthz /metrics /discovery /topom /topom/model /
     /api/topom/group/info/SERVER /api/topom/sentinels/info/SPARE \
     /api/topom/sentinels/info/SPARE/monitored";
 
-const PROXY_READS: &str = "/ /healthz /readyz /metrics /proxy /proxy/model /proxy/stats \
+const PROXY_READS: &str = "/ /healthz /readyz /writez /metrics /proxy /proxy/model /proxy/stats \
     /proxy/slots /api/proxy/model /api/proxy/xping/X /api/proxy/stats/X /api/proxy/stats/X/7 \
     /api/proxy/slots/X";
 

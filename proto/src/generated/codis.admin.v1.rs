@@ -1491,6 +1491,10 @@ pub struct FoundProxies {
     pub product: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub proxies: ::prost::alloc::vec::Vec<FoundProxy>,
+    /// False at a standby, at a primary that was replaced, and during a switchover. Not set before
+    /// release 0.6.
+    #[prost(bool, optional, tag = "3")]
+    pub takes_writes: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FoundProxy {

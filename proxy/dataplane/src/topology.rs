@@ -58,6 +58,12 @@ impl Rules {
     pub fn has_replicas_as_masters(&self) -> bool {
         matches!(self.access, Access::Standby | Access::Switching)
     }
+
+    /// Whether clients are told to look for the master at the other site.
+    #[must_use]
+    pub fn appears_as_replica(&self) -> bool {
+        self.access != Access::ReadWrite && self.compatibility.shows_role_of_site()
+    }
 }
 
 /// One run of a server. All proxies use the same value for it.

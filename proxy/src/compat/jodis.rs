@@ -1,8 +1,8 @@
 //! Registers the proxy in ZooKeeper or etcd, where Jodis and similar clients of Codis look for
 //! proxies.
 //!
-//! The entry exists while the proxy serves: `/healthz` succeeds, and the proxy has not been told to
-//! stop. It belongs to a ZooKeeper session or an etcd lease, so it disappears within
+//! The entry exists while the proxy serves as a master: `/healthz` succeeds, and the proxy has not
+//! been told to stop. It belongs to a ZooKeeper session or an etcd lease, so it disappears within
 //! `jodis_timeout` if the proxy dies.
 //!
 //! Paths and JSON are those of Codis 3.2: `/jodis/PRODUCT/proxy-TOKEN`. With `jodis_compatible`,
@@ -84,8 +84,10 @@ pub(crate) async fn left(mut registered: Registered) {
 async fn look(state: Arc<State>, serves: watch::Sender<bool>) {
     let mut draining = state.draining();
     loop {
-        let is_healthy = !*draining.borrow_and_update() && http::is_healthy(&state).await;
-        serves.send_if_modified(|serves| std::mem::replace(serves, is_healthy) != is_healthy);
+        let is_wanted = !*draining.borrow_and_update()
+            && !state.topology().rules.appears_as_replica()
+            && http::is_healthy(&state).await;
+        serves.send_if_modified(|serves| std::mem::replace(serves, is_wanted) != is_wanted);
         tokio::select! {
             () = tokio::time::sleep(PERIOD) => {}
             Ok(()) = draining.changed() => {}

@@ -93,7 +93,9 @@ async fn proxies_are_found_by_dns() {
         all.sort();
         all
     };
-    assert_eq!(addresses(&ask("DEMO.codis", TYPE::A).await), ["10.0.0.1", "10.0.0.2"]);
+    for name in ["DEMO.codis", "primary.demo.codis"] {
+        assert_eq!(addresses(&ask(name, TYPE::A).await), ["10.0.0.1", "10.0.0.2"]);
+    }
     assert_eq!(
         addresses(&ask("_redis._tcp.demo.codis", TYPE::SRV).await),
         ["one.demo.codis:19000", "two.demo.codis:19001"]
@@ -132,6 +134,18 @@ async fn proxies_are_found_by_dns() {
     let mut answer = vec![0; usize::from(len)];
     stream.read_exact(&mut answer).await.expect("the whole answer");
     assert_eq!(addresses(&answer), ["10.0.0.1", "10.0.0.2"]);
+
+    let peer = Some(pb::Peer { product: PRODUCT.into(), cluster: 1, ..Default::default() });
+    let step =
+        pb::pairing_change::Step::Follow(pb::pairing_change::Follow { peer, ..Default::default() });
+    let follow = pb::PairingChange { step: Some(step), pairing_id: 1 };
+    member.node.step(pb::command::Change::PairingChange(follow)).await.expect("it may follow");
+    eventually("a standby sends resolvers to their next server", async || {
+        let answer = ask("primary.demo.codis", TYPE::A).await;
+        Packet::parse(&answer).expect("a message").rcode() == RCODE::ServerFailure
+    })
+    .await;
+    assert_eq!(addresses(&ask("demo.codis", TYPE::A).await), ["10.0.0.1", "10.0.0.2"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,14 +5,14 @@
 //! of features and the end of a session are wired here too.
 
 use super::commands::acl;
-use crate::clients::CutReason;
+use crate::clients::{CutReason, Port};
 use crate::engine::core::event::Lost;
 use crate::engine::core::{Event, Flags, Role, Stall};
 use crate::engine::features::fanout;
 use crate::engine::{Engine, Settings};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SlotSet;
-use crate::topology::Topology;
+use crate::topology::{Access, Topology};
 use std::sync::Arc;
 
 impl Engine {
@@ -176,11 +176,13 @@ impl Engine {
         let leaving = self.pubsub.slots_that_leave(&self.core, topology);
         self.fans.on_topology(&self.core.routes.topology, topology);
         self.core.follow_writes(topology);
-        let has_other_access = self.core.routes.topology.rules.access != topology.rules.access;
+        let rules_before = self.core.routes.topology.rules;
         let asks_more = self.core.install_topology(topology);
-        if has_other_access {
-            self.core.mark_sessions();
-            self.pause.on_access(&mut self.core);
+        if rules_before.access != topology.rules.access {
+            self.on_access();
+        }
+        if rules_before.appears_as_replica() != topology.rules.appears_as_replica() {
+            self.modes.publish_role(&mut self.core);
         }
         self.learned.on_topology();
         self.cache.on_topology(&mut self.core);
@@ -196,6 +198,30 @@ impl Engine {
         self.core.wake_parked();
         self.core.resume_reading_all();
         self.handle_events();
+    }
+
+    /// The product has another role beside its second site.
+    fn on_access(&mut self) {
+        let core = &mut self.core;
+        core.mark_sessions();
+        self.pause.on_access(core);
+        let rules = core.routes.topology.rules;
+        if rules.access != Access::ReadOnly {
+            return;
+        }
+        // It is deposed, so no job, message or invalidation will arrive here any more.
+        let open = core.sessions.iter().filter(|(session, target)| {
+            core.is_open(*session) && target.entrance.port != Port::Sentinel
+        });
+        for session in Vec::from_iter(open.map(|(session, _)| session)) {
+            let target = &core.sessions[session];
+            if target.has_state() || target.stall == Stall::Blocked {
+                core.cut(session, CutReason::Deposed);
+            } else if rules.appears_as_replica() {
+                core.sessions[session].flags.insert(Flags::LEAVING);
+                core.finish_if_drained(session);
+            }
+        }
     }
 
     /// The users of the settings or of the topology may have changed.

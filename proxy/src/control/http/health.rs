@@ -2,7 +2,8 @@
 //!
 //! `/healthz` fails if another proxy may serve better. That suits a load balancer which uses all
 //! proxies when none is healthy. `/readyz` fails only if the proxy serves nobody, for those that
-//! never use a proxy which fails, such as a Kubernetes Service.
+//! never use a proxy which fails, such as a Kubernetes Service. `/writez` is `/healthz` for clients
+//! that write: it also fails at a standby.
 
 use super::super::replaced;
 use super::super::state::{Snapshot, State};
@@ -12,7 +13,7 @@ use axum::extract;
 use axum::http::StatusCode;
 use axum::response::Response;
 use codis_dataplane::stats::BackendState;
-use codis_dataplane::topology::SlotState;
+use codis_dataplane::topology::{Access, SlotState};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ const SILENT_MIN: Duration = Duration::from_secs(2);
 /// How long all masters may be unreached, as in simultaneous failovers.
 const UNREACHED_MAX: Duration = Duration::from_secs(5);
 
-/// The page of both checks.
+/// The page of all checks.
 ///
 /// Offline slots and servers that are down are shown, but do not make the proxy unhealthy: another
 /// proxy could not serve them better. A proxy that fails every request is unhealthy, unless that is
@@ -58,6 +59,7 @@ struct Down {
 enum Check {
     Health,
     Readiness,
+    Writes,
 }
 
 /// `GET /healthz`: 200, or 503 with the reasons.
@@ -68,6 +70,11 @@ pub(super) async fn healthz(extract::State(state): extract::State<Arc<State>>) -
 /// `GET /readyz`: the same, without the reasons that leave some requests working.
 pub(super) async fn readyz(extract::State(state): extract::State<Arc<State>>) -> Response {
     page(&state, Check::Readiness).await
+}
+
+/// `GET /writez`: as `/healthz`, and 503 at a site that refuses writes.
+pub(super) async fn writez(extract::State(state): extract::State<Arc<State>>) -> Response {
+    page(&state, Check::Writes).await
 }
 
 async fn page(state: &Arc<State>, check: Check) -> Response {
@@ -89,11 +96,14 @@ pub(crate) async fn is_healthy_in(state: &State, snapshot: &Snapshot) -> bool {
 
 async fn health(state: &State, snapshot: &Snapshot, check: Check) -> Health {
     let mut reasons = Vec::new();
-    if check == Check::Health || snapshot.shards.is_empty() {
+    if check != Check::Readiness || snapshot.shards.is_empty() {
         reasons.extend(snapshot.missing.iter().map(ToString::to_string));
     }
     if state.is_draining() {
         reasons.push("the proxy is shutting down: connect to another one".into());
+    }
+    if check == Check::Writes && snapshot.topology.rules.access != Access::ReadWrite {
+        reasons.push("this site refuses writes: see `codis-admin standby status`".into());
     }
     let slots = &snapshot.topology.slots;
     let slots_offline = slots.iter().filter(|slot| slot.state == SlotState::Offline).count();
@@ -112,7 +122,7 @@ async fn health(state: &State, snapshot: &Snapshot, check: Check) -> Health {
                 .into(),
         );
     }
-    if check == Check::Health {
+    if check != Check::Readiness {
         reasons.extend(replaced::masters(state, snapshot).await.iter().map(|master| {
             format!(
                 "{master} may have been replaced: it has lost replicas, and this proxy cannot \

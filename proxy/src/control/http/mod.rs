@@ -74,9 +74,10 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
 /// The list of pages that an unknown path returns.
-const PAGES: [&str; 22] = [
+const PAGES: [&str; 23] = [
     "GET /healthz",
     "GET /readyz",
+    "GET /writez",
     "GET /metrics",
     "GET /proxy",
     "GET /proxy/model",
@@ -100,9 +101,10 @@ const PAGES: [&str; 22] = [
 ];
 
 /// Pages that are generated once for all clients that request them at the same time.
-const SHARED: [&str; 8] = [
+const SHARED: [&str; 9] = [
     "/healthz",
     "/readyz",
+    "/writez",
     "/metrics",
     "/proxy",
     "/proxy/model",
@@ -117,6 +119,7 @@ fn router(state: Arc<State>) -> Router {
         .route("/", get(|| async { Redirect::temporary("/proxy") }))
         .route("/healthz", get(health::healthz))
         .route("/readyz", get(health::readyz))
+        .route("/writez", get(health::writez))
         .route("/metrics", get(metrics::metrics))
         .route("/api/proxy/peers/{xauth}", get(peers::page))
         .merge(api::routes())

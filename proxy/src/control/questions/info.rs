@@ -185,9 +185,10 @@ fn stats(fields: &mut Fields, _: &State, snapshot: &Snapshot) {
     fields.put("pubsubshard_channels", totals.pubsub.shard_channels);
 }
 
-/// Clients see the proxy as a master without replicas: it accepts reads and writes.
-fn replication(fields: &mut Fields, _: &State, _: &Snapshot) {
-    fields.put("role", "master");
+/// Clients see the proxy as a master without replicas, unless its site refuses writes.
+fn replication(fields: &mut Fields, _: &State, snapshot: &Snapshot) {
+    let is_replica = snapshot.topology.rules.appears_as_replica();
+    fields.put("role", if is_replica { "slave" } else { "master" });
     fields.put("connected_slaves", 0);
 }
 

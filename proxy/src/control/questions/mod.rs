@@ -92,6 +92,8 @@ pub(super) async fn answer(
 fn in_cluster_mode(info: &[u8], protocol: Protocol) -> Vec<u8> {
     let info = text(codis_dataplane::resp::read::text(info).unwrap_or_default())
         .replace("\nredis_mode:standalone\r", "\nredis_mode:cluster\r")
+        // As in CLUSTER NODES. Clients would not read from a cluster without masters.
+        .replace("\nrole:slave\r", "\nrole:master\r")
         .replace("\ncluster_enabled:0\r", "\ncluster_enabled:1\r");
     reply::verbatim(&info, protocol)
 }

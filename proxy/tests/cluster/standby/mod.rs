@@ -1,5 +1,6 @@
 //! Tests a primary and its standby: two complete clusters, with a relay in each direction.
 
+mod clients;
 mod following;
 mod machines;
 mod roles;
@@ -144,7 +145,10 @@ struct Bank {
 }
 
 /// When each transfer was sent and acknowledged, and the error that ended them.
-type Ledger = (Vec<(u64, u64)>, Option<Value>);
+type Ledger = (Vec<(u64, u64)>, Option<String>);
+
+/// That error if the proxy has closed the connection.
+const CLOSED: &str = "the connection is closed";
 
 impl Bank {
     fn open(bed: &Bed) -> Self {
@@ -155,9 +159,16 @@ impl Bank {
             let mut times = Vec::new();
             while !stops.load(Relaxed) {
                 let sent = unix_ms();
-                let replies = client.pipeline(&["MULTI", &take, &give, "EXEC"]);
-                if let Some(error) = replies.into_iter().find(|reply| reply.error().is_some()) {
-                    return (times, Some(error));
+                let request = format!("MULTI\r\n{take}\r\n{give}\r\nEXEC\r\n");
+                let replies: std::io::Result<Vec<Value>> = client
+                    .try_send(request)
+                    .and_then(|()| (0..4).map(|_| client.try_read()).collect());
+                let error = match replies {
+                    Ok(replies) => replies.iter().find_map(Value::error),
+                    Err(_) => Some(CLOSED.to_owned()),
+                };
+                if error.is_some() {
+                    return (times, error);
                 }
                 times.push((sent, unix_ms()));
                 let _ = transferred.send(());

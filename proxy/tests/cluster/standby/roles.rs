@@ -1,7 +1,7 @@
 //! Promotions and switchovers.
 
 use super::{
-    Bank, Sites, await_replicas, catch_up, client, contents, has_problem, leader, number,
+    Bank, CLOSED, Sites, await_replicas, catch_up, client, contents, has_problem, leader, number,
     snapshots, status,
 };
 use crate::bed::{Bed, json, key_of};
@@ -36,12 +36,13 @@ fn a_forced_promotion_has_one_moment_and_the_former_primary_keeps_its_later_writ
     sites.cut(false);
     eventually("the former primary stops", || bank.thread.is_finished());
     let (times, error) = bank.close();
-    assert!(error.and_then(|it| it.error()).is_some_and(|it| it.contains("READONLY")));
+    assert!(error.is_some_and(|it| it == CLOSED || it.contains("READONLY")));
     let least = times.iter().filter(|(_, acknowledged)| *acknowledged < moment).count();
     let most = times.iter().filter(|(sent, _)| *sent <= moment).count();
     assert!((least..=most).contains(&promoted), "{promoted} is not in {least}..={most}");
     assert!(has_problem(west, "PrimaryDeposed"));
-    assert_eq!(Bank::transfers_at(west), times.len());
+    // The last one may have run without a reply.
+    assert!((times.len()..=times.len() + 1).contains(&Bank::transfers_at(west)));
 
     let said = west.admin.refused(&sites.follow_command(0));
     assert!(said.contains("discards all that this product has written after"), "{said}");
@@ -68,7 +69,7 @@ fn a_switchover_and_the_way_back_lose_no_write_and_need_no_snapshot() {
         assert!(!to.admin.run("standby switchover --confirm").contains("s behind the primary"));
         eventually("the client is turned away", || bank.thread.is_finished());
         let (times, error) = bank.close();
-        assert!(error.and_then(|it| it.error()).is_some_and(|it| it.contains("READONLY")));
+        assert!(error.is_some_and(|it| it.contains("READONLY")));
         transfers += times.len();
         assert_eq!(client(to).run("INCR switchovers").error(), None);
         assert_eq!(Bank::transfers_at(to), transfers);

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! PRODUCT.codis               A, AAAA   the address of every proxy, in random order
+//! primary.PRODUCT.codis       A, AAAA   the same, but only at the site that takes writes
 //! _redis._tcp.PRODUCT.codis   SRV       host and port of every proxy; _rediss._tcp for TLS
 //! TOKEN.PRODUCT.codis         A, AAAA   the host in such an answer; tls-TOKEN for TLS
 //! PRODUCT.codis               SOA, NS   the zone, and its server ns.PRODUCT.codis
@@ -84,6 +85,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 enum Wanted<'a> {
     /// The product's own name.
     All,
+    /// The same for clients that write.
+    Primary,
     /// `_redis._tcp`, or `_rediss._tcp` for TLS.
     Service { tls: bool },
     /// One proxy, by its token; with `tls`, the host at which it serves TLS.
@@ -259,8 +262,12 @@ impl Dns {
             Err(status) => Err(status),
         };
         let Ok(found) = found else { return RCODE::ServerFailure };
+        if wanted == Wanted::Primary && found.takes_writes != Some(true) {
+            // A resolver would keep an empty answer. After this one, it asks its next server.
+            return RCODE::ServerFailure;
+        }
         let proxies = self.resolve(&found, wanted).await;
-        if proxies.is_empty() && wanted != Wanted::All {
+        if proxies.is_empty() && !matches!(wanted, Wanted::All | Wanted::Primary) {
             return self.nothing(answer, RCODE::NameError);
         }
         answer.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
@@ -283,7 +290,7 @@ impl Dns {
                 }
             }
             Wanted::Service { .. } => {}
-            Wanted::All | Wanted::One { .. } => {
+            Wanted::All | Wanted::Primary | Wanted::One { .. } => {
                 let Ok(host) = Name::new(&name).map(Name::into_owned) else {
                     return RCODE::FormatError;
                 };
@@ -431,6 +438,7 @@ fn wanted<'a>(name: &'a str, zone: &str) -> Option<Wanted<'a>> {
     let head = name.strip_suffix(zone)?;
     match head.strip_suffix('.') {
         None if head.is_empty() => Some(Wanted::All),
+        Some("primary") => Some(Wanted::Primary),
         Some("_redis._tcp") => Some(Wanted::Service { tls: false }),
         Some("_rediss._tcp") => Some(Wanted::Service { tls: true }),
         Some(label) if !label.is_empty() && !label.contains('.') => {
@@ -454,7 +462,7 @@ fn place<'a>(proxy: &'a FoundProxy, wanted: Wanted<'_>) -> Option<(&'a str, u16)
     match wanted {
         Wanted::Service { tls: true } | Wanted::One { tls: true, .. } => tls,
         Wanted::Service { tls: false } => plain,
-        Wanted::All | Wanted::One { tls: false, .. } => plain.or(tls),
+        Wanted::All | Wanted::Primary | Wanted::One { tls: false, .. } => plain.or(tls),
     }
 }
 

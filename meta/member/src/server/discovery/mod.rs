@@ -22,8 +22,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use codis_proto::admin::v1::{FindProxiesRequest, FoundProxies, FoundProxy};
 use codis_proto::link::v1::Stats;
-use codis_proto::meta::v1::{Presence, Proxy};
+use codis_proto::meta::v1::{Access, Presence, Proxy};
 use codis_service::address::host_port;
+use codis_state::pairing;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Status};
@@ -81,7 +82,8 @@ async fn look(serving: &Serving) -> Result<(FoundProxies, Option<String>), Statu
             }
             proxies.extend(listed(proxy, stats));
         }
-        (FoundProxies { product: data.product.clone(), proxies }, silent)
+        let takes_writes = Some(pairing::access(data) == Access::ReadWrite);
+        (FoundProxies { product: data.product.clone(), proxies, takes_writes }, silent)
     };
     let late = |_| Status::unavailable("this member does not answer: ask another one");
     Ok(timeout(STATE_TIMEOUT, serving.node.read_stale(look)).await.map_err(late)??)
@@ -121,7 +123,9 @@ pub(super) async fn page(State(services): State<Services>) -> Result<Json<Value>
         })
     };
     let proxies: Vec<Value> = found.proxies.iter().map(one).collect();
-    Ok(Json(json!({ "product": found.product, "proxies": proxies })))
+    Ok(Json(
+        json!({ "product": found.product, "proxies": proxies, "takes_writes": found.takes_writes }),
+    ))
 }
 
 /// The list is unavailable, for the reason in the status.

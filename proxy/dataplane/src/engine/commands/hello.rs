@@ -160,6 +160,9 @@ fn greeting(core: &Core, session: SessionId, version: &str) -> Vec<u8> {
     let (protocol, client) = (target.protocol, target.client);
     let mut out = Vec::new();
     let kind: &[(&str, &str)] = match target.entrance.port {
+        Port::Ordinary if core.routes.topology.rules.appears_as_replica() => {
+            &[("mode", "standalone"), ("role", "replica")]
+        }
         Port::Ordinary => &[("mode", "standalone"), ("role", "master")],
         Port::Cluster => &[("mode", "cluster"), ("role", "master")],
         Port::Sentinel => &[("mode", "sentinel")],

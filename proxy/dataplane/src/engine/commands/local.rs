@@ -24,14 +24,23 @@ pub(crate) const NO_PASSWORD: &str = "ERR AUTH <password> called without any pas
                                                  configured for the default user. Are you sure \
                                                  your configuration is correct?";
 
-/// The reply to ROLE: a master without replicas. Its offset is 0, because clients could not compare
-/// it with another server's.
-fn role() -> Vec<u8> {
+/// The reply to ROLE: a master without replicas, or the replica of an unknown master. Its offset is
+/// 0, because clients could not compare it with another server's.
+fn role(is_replica: bool) -> Vec<u8> {
     let mut out = Vec::new();
-    write::array(&mut out, 3);
-    write::bulk(&mut out, b"master");
-    write::integer(&mut out, 0);
-    write::array(&mut out, 0);
+    if is_replica {
+        write::array(&mut out, 5);
+        write::bulk(&mut out, b"slave");
+        write::bulk(&mut out, b"?");
+        write::integer(&mut out, 0);
+        write::bulk(&mut out, b"connected");
+        write::integer(&mut out, 0);
+    } else {
+        write::array(&mut out, 3);
+        write::bulk(&mut out, b"master");
+        write::integer(&mut out, 0);
+        write::array(&mut out, 0);
+    }
     out
 }
 
@@ -104,7 +113,7 @@ pub(crate) fn run(core: &mut Core, call: Call<'_>, local: Local) -> Flow {
         Local::Echo => Ok(encode::bulk(request.arg(1))),
         // Each change of a user is stored before its reply.
         Local::AclSave => ok(),
-        Local::Role => Ok(role()),
+        Local::Role => Ok(role(!is_node && core.routes.topology.rules.appears_as_replica())),
         Local::Quit => return quit(core, session, id),
 
         Local::Time => Ok(time(core)),

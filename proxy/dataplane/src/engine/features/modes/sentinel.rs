@@ -1,7 +1,8 @@
 //! The Sentinel port. It monitors one master, `product_name`, which is the oldest proxy.
 //!
 //! That master has no replicas. Other proxies cannot pass for them, because Predis and ioredis
-//! check the role of a replica.
+//! check the role of a replica. At a site that refuses writes it is down, so clients ask the next
+//! Sentinel.
 
 use super::{Modes, shown};
 use crate::command::{glob_matches_exactly, ids};
@@ -57,6 +58,16 @@ impl Watcher {
     fn count(&self) -> usize {
         self.names.iter().map(BTreeSet::len).sum()
     }
+}
+
+/// An address as events have it.
+fn words(at: &Endpoint) -> String {
+    format!("{} {}", at.host, at.port)
+}
+
+/// Whether the master must not be offered to clients.
+fn is_down(core: &Core) -> bool {
+    core.routes.topology.rules.appears_as_replica()
 }
 
 /// Whether a request is SENTINEL, which the table of commands does not have.
@@ -161,19 +172,28 @@ impl Modes {
     pub(super) fn publish_changes(&self, core: &mut Core, old: &View) {
         let (Some(before), Some(now)) = (&old.master, &self.view.master) else { return };
         let name = core.settings.config.product_name.clone();
-        let words = |at: &Endpoint| format!("{} {}", at.host, at.port);
         if before != now {
-            // node-redis does not listen for the second event.
-            self.publish(core, "+sdown", &format!("master {name} {}", words(before)));
-            self.publish(
-                core,
-                "+switch-master",
-                &format!("{name} {} {}", words(before), words(now)),
-            );
+            self.publish_switch(core, before, now);
         }
         for new in self.view.sentinels.iter().filter(|one| !old.sentinels.contains(one)) {
             let text = format!("sentinel {} {} @ {name} {}", new.id(), words(new), words(now));
             self.publish(core, "+sentinel", &text);
+        }
+    }
+
+    /// Publishes that this site has begun or ceased to take writes.
+    pub(crate) fn publish_role(&self, core: &mut Core) {
+        if let Some(master) = &self.view.master {
+            self.publish_switch(core, master, master);
+        }
+    }
+
+    fn publish_switch(&self, core: &mut Core, before: &Endpoint, now: &Endpoint) {
+        let (name, before) = (core.settings.config.product_name.clone(), words(before));
+        // node-redis does not listen for the second event.
+        self.publish(core, "+sdown", &format!("master {name} {before}"));
+        if !is_down(core) {
+            self.publish(core, "+switch-master", &format!("{name} {before} {}", words(now)));
         }
     }
 
@@ -225,7 +245,9 @@ pub(crate) fn sentinel(
     let is_unknown = is_of_master && request.arg(2) != name.as_bytes();
     let others = view.sentinels.len();
     match subcommand {
-        "get-master-addr-by-name" if is_unknown => write::null_array(&mut out, protocol),
+        "get-master-addr-by-name" if is_unknown || is_down(core) => {
+            write::null_array(&mut out, protocol)
+        }
         _ if is_unknown => return Err("ERR No such master with that name".into()),
         "get-master-addr-by-name" => {
             write::request(&mut out, &[master.host.as_bytes(), master.port.to_string().as_bytes()]);
@@ -235,9 +257,13 @@ pub(crate) fn sentinel(
                 write::array(&mut out, 1);
             }
             let others = others.to_string();
+            let (flags, role) = match is_down(core) {
+                true => ("s_down,o_down,master", "slave"),
+                false => ("master", "master"),
+            };
             let more = [
                 ("info-refresh", "0"),
-                ("role-reported", "master"),
+                ("role-reported", role),
                 ("role-reported-time", "0"),
                 ("config-epoch", "0"),
                 ("num-slaves", "0"),
@@ -246,7 +272,7 @@ pub(crate) fn sentinel(
                 ("failover-timeout", "0"),
                 ("parallel-syncs", "1"),
             ];
-            instance(&mut out, protocol, (name, master, "master"), &more);
+            instance(&mut out, protocol, (name, master, flags), &more);
         }
         "sentinels" => {
             write::array(&mut out, others);
@@ -338,8 +364,9 @@ pub(crate) fn info(
     if let Some(master) = view.master.as_ref().filter(|_| is_wanted("sentinel")) {
         sections.push(format!(
             "# Sentinel\r\nsentinel_masters:1\r\nsentinel_tilt:0\r\n\
-             master0:name={},status=ok,address={master},slaves=0,sentinels={}\r\n",
+             master0:name={},status={},address={master},slaves=0,sentinels={}\r\n",
             config.product_name,
+            if is_down(core) { "odown" } else { "ok" },
             view.sentinels.len() + 1
         ));
     }
