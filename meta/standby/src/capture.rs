@@ -68,15 +68,18 @@ pub(crate) fn decompress(piece: &[u8]) -> Result<Vec<u8>> {
         .map_err(|_| StandbyError::Protocol("a damaged piece of data"))
 }
 
-/// Reads a snapshot without the marks.
+/// Reads a snapshot, with a [`label`] in place of the marks.
 pub(crate) struct SnapshotReader {
     pub(crate) begun: Begun,
     is_at_end: bool,
 }
 
 impl SnapshotReader {
-    pub(crate) fn new(mut begun: Begun) -> Self {
-        begun.replica.link.snapshot_reader().begin_copy();
+    pub(crate) fn new(mut begun: Begun, label: &str) -> Self {
+        let reader = begun.replica.link.snapshot_reader();
+        reader.begin_copy();
+        // A server keeps this file, and may restart from it.
+        reader.add_to_copy(WAIT_KEY.as_bytes(), label.as_bytes());
         Self { begun, is_at_end: false }
     }
 

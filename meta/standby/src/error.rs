@@ -56,13 +56,13 @@ pub enum StandbyError {
          `codis-admin standby follow --advertise`"
     )]
     NoWayBack(Box<Self>),
-    /// The standby may have the only copy of a group's keys.
+    /// The standby may have the only copy of a group's writes.
     #[error(
-        "group {0} may have lost most of its keys at the primary, so the standby keeps its last \
+        "group {0} of the primary may have lost writes that the standby has, so that keeps its last \
          moment. Promote it, or save the keys that you need. It goes on after `codis-admin loss \
          acknowledge --gid {0}` at the primary"
     )]
-    KeysLost(u32),
+    WritesLost(u32),
     /// The other product has sent something that it never should.
     #[error("the other product has sent {0}: upgrade both to the same release")]
     Protocol(&'static str),

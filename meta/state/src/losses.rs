@@ -38,6 +38,12 @@ pub fn is_certain(loss: &pb::DataLoss) -> bool {
     }
 }
 
+/// Whether it is no more than a failover may lose.
+#[must_use]
+pub fn is_ordinary(loss: &pb::DataLoss) -> bool {
+    loss.extent() != Extent::Unknown && !is_certain(loss)
+}
+
 fn of_past(group: u32, past: &pb::PastLoss) -> pb::DataLoss {
     let loss = past.loss.unwrap_or_default();
     let extent = match loss {

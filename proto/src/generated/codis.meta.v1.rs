@@ -322,6 +322,9 @@ pub struct Moment {
     /// The primary's `State.loss_id_last` before it. Not set before cluster version 6.
     #[prost(uint64, optional, tag = "3")]
     pub loss_id_last: ::core::option::Option<u64>,
+    /// The tick of each group's master just before it. Since cluster version 6.
+    #[prost(btree_map = "uint32, uint64", tag = "4")]
+    pub ticks: ::prost::alloc::collections::BTreeMap<u32, u64>,
 }
 /// A position in a replication stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -509,6 +512,9 @@ pub struct DataLoss {
     /// How many smaller losses of the group were left out of the list for lack of room.
     #[prost(uint32, tag = "12")]
     pub omitted: u32,
+    /// The tick in the data that a restarted master has loaded; 0 for none. Since cluster version 6.
+    #[prost(uint64, tag = "13")]
+    pub tick: u64,
 }
 /// Nested message and enum types in `DataLoss`.
 pub mod data_loss {

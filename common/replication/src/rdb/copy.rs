@@ -1,6 +1,7 @@
 //! Copies a file while it is read, byte by byte, except for keys that are left out. So the copy
 //! also has the records that the reader skips.
 
+use super::parts::write_text;
 use super::{Attributes, Found, RdbReader, State};
 use crc_fast::{CrcAlgorithm, Digest};
 
@@ -15,6 +16,8 @@ pub(super) struct Copied {
     checksum: Digest,
     /// The checksum is all that follows.
     is_complete: bool,
+    /// Records that go before the end of the file.
+    added: Vec<u8>,
 }
 
 impl RdbReader {
@@ -26,6 +29,7 @@ impl RdbReader {
             is_left_out: false,
             checksum: Digest::new(CrcAlgorithm::Crc64Redis),
             is_complete: false,
+            added: Vec::new(),
         }));
     }
 
@@ -36,6 +40,16 @@ impl RdbReader {
         {
             copy.bytes.truncate(at);
             copy.is_left_out = true;
+        }
+    }
+
+    /// Adds a string to database 0 of the copy, which must have no key of that name.
+    pub fn add_to_copy(&mut self, name: &[u8], value: &[u8]) {
+        if let Some(copy) = &mut self.copy {
+            // SELECTDB 0, and the type of a string.
+            copy.added.extend([254, 0, 0]);
+            write_text(&mut copy.added, name);
+            write_text(&mut copy.added, value);
         }
     }
 
@@ -58,6 +72,9 @@ impl RdbReader {
             matches!(found, Some(Found::Key(..))) || self.attributes != Attributes::default();
         match state {
             State::Checksum => return copy.is_complete = found.is_some(),
+            State::Record if matches!(self.state, State::Checksum | State::End) => {
+                copy.bytes.append(&mut copy.added);
+            }
             State::Record if is_of_key => _ = copy.key_at.get_or_insert(copy.bytes.len()),
             State::Value | State::Converted => copy.key_at = None,
             _ => {}
@@ -115,5 +132,26 @@ mod tests {
             }
             assert_eq!(copy, file(&["a", "b"]), "{size}");
         }
+    }
+
+    #[test]
+    fn an_added_key_is_the_last_one_of_a_valid_file() {
+        let mut reader = RdbReader::new();
+        reader.begin_copy();
+        reader.add_to_copy(b"label", b"text");
+        let keys_of = |reader: &mut RdbReader, file: &[u8]| {
+            let mut keys = Vec::new();
+            reader.feed(file);
+            loop {
+                match reader.next().expect("it is valid").expect("it is whole") {
+                    Event::Key(key) => keys.push((key.database, key.name.to_vec())),
+                    Event::End => return keys,
+                    _ => {}
+                }
+            }
+        };
+        keys_of(&mut reader, &file(&["a"]));
+        let keys = keys_of(&mut RdbReader::new(), &reader.take_copy());
+        assert_eq!(keys, [(3, b"a".to_vec()), (0, b"label".to_vec())]);
     }
 }

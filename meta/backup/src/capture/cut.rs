@@ -42,6 +42,8 @@ pub struct Cut {
     pub unix_ms: u64,
     /// The replication id and the offset of each group that has slots.
     pub positions: BTreeMap<u32, (String, u64)>,
+    /// The ticks that their masters had just before.
+    pub ticks: BTreeMap<u32, u64>,
     pub(super) layout: Layout,
     /// When it was made, by the monotonic clock.
     pub at: Option<Instant>,
@@ -125,7 +127,7 @@ impl Cutter {
             return Err("a move that an older release began has to end first".to_owned().into());
         }
         // A dead master or proxy is found before any client waits.
-        self.reach_masters(product, &view).await?;
+        let ticks = self.reach_masters(product, &view).await?;
         let mut proxies = product.proxies();
         // The writes of one server have one order anyway.
         let is_single = self.masters.len() == 1;
@@ -150,12 +152,17 @@ impl Cutter {
         }
         let layout = product.view(true).await?.layout;
         match layout.serves_like(&view.layout) {
-            true => Ok(Cut { layout, ..cut }),
+            true => Ok(Cut { layout, ticks, ..cut }),
             false => Err("the topology has just changed".to_owned().into()),
         }
     }
 
-    async fn reach_masters(&mut self, product: &dyn Product, view: &View) -> Result<()> {
+    /// Returns their ticks.
+    async fn reach_masters(
+        &mut self,
+        product: &dyn Product,
+        view: &View,
+    ) -> Result<BTreeMap<u32, u64>> {
         let mut known = std::mem::take(&mut self.masters);
         let reached = view.layout.owners().map(|group| {
             let address = view.layout.master(group).unwrap_or_default();
@@ -167,17 +174,20 @@ impl Cutter {
                     Some(master) => master,
                     None => connect.await?,
                 };
-                master.stream().await?;
-                Ok::<_, BackupError>((group, master))
+                let tick = master.tick().await?;
+                Ok::<_, BackupError>((group, master, tick))
             }
         });
-        let mut result = Ok(());
-        for master in join_all(reached).await {
-            result = result.and(master.map(|(group, it)| _ = self.masters.insert(group, it)));
+        let (mut ticks, mut result) = (BTreeMap::new(), Ok(()));
+        for reached in join_all(reached).await {
+            result = result.and(reached.map(|(group, master, tick)| {
+                self.masters.insert(group, master);
+                ticks.extend(tick.map(|tick| (group, tick)));
+            }));
         }
         match result {
             Ok(()) if self.masters.is_empty() => Err("no group has slots".to_owned().into()),
-            result => result,
+            result => result.map(|()| ticks),
         }
     }
 
@@ -191,7 +201,7 @@ impl Cutter {
                 Ok::<_, BackupError>((*group, (id, offset)))
             });
             let positions = try_join_all(positions).await?.into_iter().collect();
-            Ok(Cut { unix_ms, positions, layout: Layout::default(), at })
+            Ok(Cut { unix_ms, positions, at, ..Cut::default() })
         };
         let cut: Result<Cut> = read.await;
         let released = holders.release(number).await;

@@ -132,7 +132,7 @@ impl Log {
         }
     }
 
-    fn mark(&mut self, Cut { unix_ms, positions, layout, at }: Cut) {
+    fn mark(&mut self, Cut { unix_ms, positions, layout, at, .. }: Cut) {
         let before_ms = self.open.head.marked_ms;
         let follows_gap = unix_ms.checked_sub(before_ms).is_none_or(|ms| ms > MARK_AGE_MS_MAX);
         if follows_gap && !self.open.head.marks.is_empty() {

@@ -131,6 +131,11 @@ impl View {
         }
     }
 
+    /// Lets a group's master count only once the leader has admitted its process.
+    pub fn guard(&mut self, group: u32) {
+        self.guarded.insert(group);
+    }
+
     /// Makes a store this product's.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use codis_client::{Client, Contact, Login, Request, Socket, Value, good, request
 use codis_conventions::copies::FenceCopy;
 use codis_conventions::fence::{Fence, secret_of};
 use codis_conventions::info::{Info, Position, Replication};
-use codis_conventions::reserved::FENCE_KEY;
+use codis_conventions::reserved::{FENCE_KEY, TICK_KEY};
 use codis_conventions::text::without_arguments;
 use std::fmt::Display;
 use std::time::Duration;
@@ -133,6 +133,19 @@ impl ServerConnection {
     /// The id and the offset of a master's replication stream, and all else that it says about it.
     pub async fn stream(&mut self) -> Result<(String, u64, Replication)> {
         let info = self.replication().await?;
+        self.stream_in(info)
+    }
+
+    /// The tick of a master, if it has one. It fails as [`Self::stream`] does.
+    pub(super) async fn tick(&mut self) -> Result<Option<u64>> {
+        let questions = [["INFO", "replication"], ["GET", TICK_KEY]];
+        let replies = self.ask(&questions.map(|words| request(&words))).await?.try_into();
+        let [info, tick]: [Value; 2] = replies.map_err(|_| self.failed("a reply is missing"))?;
+        self.stream_in(Info::parse(&self.good(info)?.into_text()).replication)?;
+        Ok(tick.into_text().split(':').next().and_then(|number| number.parse().ok()))
+    }
+
+    fn stream_in(&self, info: Replication) -> Result<(String, u64, Replication)> {
         let Some(Position { id, offset }) = info.position() else {
             return Err(self.failed("backups and standbys need Redis 5 or newer"));
         };

@@ -55,7 +55,7 @@ pub(super) async fn run(context: &Context, state: &pb::State) -> Result<()> {
         context.step(Step::Serve(Serve { runs, reached: 0 })).await?;
     }
     let positions = frozen.into_iter().map(|(group, it)| (group, it.position)).collect();
-    let moment = Some(pb::Moment { unix_ms: unix_ms(), positions, loss_id_last: None });
+    let moment = Some(pb::Moment { unix_ms: unix_ms(), positions, ..Default::default() });
     let release =
         Release { after: releases, holder: context.node.id(), moment, ..Release::default() };
     context.step(Step::Release(release)).await.map(drop)

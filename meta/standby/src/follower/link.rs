@@ -279,7 +279,8 @@ impl Link {
         let tracks = starts.iter().map(|(track, ..)| track.clone()).collect();
         (request.open, request.track) = (Some((self.serial, tracks)), None);
         let start = |(_, floor, position)| Start { position: Some(position), floor };
-        Some(Want { group, serial: self.serial, starts: starts.into_iter().map(start).collect() })
+        let starts = starts.into_iter().map(start).collect();
+        Some(Want { group, serial: self.serial, starts, held: pairing::held(state, group) })
     }
 
     fn take(&mut self, what: supply::What) -> Result<()> {

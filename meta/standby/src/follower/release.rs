@@ -51,6 +51,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         let mut moment = context.pairing().moment.unwrap_or_default();
         moment.positions.retain(|group, _| state.groups.contains_key(group));
         moment.positions.extend(mark.moment.positions.clone());
+        moment.ticks.clone_from(&mark.moment.ticks);
         (moment.unix_ms, moment.loss_id_last) = (mark.moment.unix_ms, mark.moment.loss_id_last);
         let is_new_layout = last.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.layout, &mark.layout));
         let has_new_users = last.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.users, &mark.users));

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::journal::{SharedTrack, Snapshot};
 use super::model::{Model, servers_of};
 use super::{Session, blocking};
-use crate::capture::SnapshotReader;
+use crate::capture::{self, SnapshotReader};
 use crate::{Result, StandbyError};
 
 /// The shortest and the longest time between two passes.
@@ -166,7 +166,9 @@ async fn copy_locally(session: Arc<Session>, group: u32, (source, track): (Strin
             return Ok(());
         }
         tracing::info!("{source} makes a snapshot for another server of group {group}");
-        let (mut reader, mut file) = (SnapshotReader::new(begun), track.lock().begin_snapshot()?);
+        let label = capture::label(session.context.state().cluster, group);
+        let (mut reader, mut file) =
+            (SnapshotReader::new(begun, &label), track.lock().begin_snapshot()?);
         while let Some(bytes) = reader.next().await? {
             file.write(&bytes)?;
         }

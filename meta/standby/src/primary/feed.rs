@@ -48,8 +48,8 @@ pub(super) struct Feed {
     /// The cluster id of the standby.
     pub(super) standby: u64,
     pairing_id: u64,
-    /// Its newest moment. If it has none, that at which this stream began.
-    pub(super) moment: Mutex<pb::Moment>,
+    /// The newest moment that it may have. A standby of release 0.5 names none in its requests.
+    pub(super) moment: Mutex<Option<pb::Moment>>,
     began: Instant,
     /// In the order of their priority. So a snapshot never delays the writes of other groups.
     control: mpsc::Sender<What>,
@@ -77,7 +77,7 @@ pub(super) fn moment_of(cut: &Cut) -> pb::Moment {
         (*group, pb::StreamPosition { replication_id: id.clone(), offset: *offset })
     };
     let positions = cut.positions.iter().map(position).collect();
-    pb::Moment { unix_ms: cut.unix_ms, positions, loss_id_last: None }
+    pb::Moment { unix_ms: cut.unix_ms, positions, ticks: cut.ticks.clone(), loss_id_last: None }
 }
 
 impl Standby {
@@ -101,13 +101,11 @@ impl Standby {
             [QUEUED_MAX; 3].map(mpsc::channel);
         let (sent, problem) = Default::default();
         let snapshot_turns = Semaphore::new(snapshots_max());
-        let loss_id_last = Some(context.state().loss_id_last);
-        let now = pb::Moment { unix_ms: unix_ms(), loss_id_last, ..Default::default() };
         let feed = Feed {
             context,
             standby,
             pairing_id: caller.pairing_id,
-            moment: caller.moment.unwrap_or(now).into(),
+            moment: caller.moment.into(),
             began: Instant::now(),
             control,
             writes,
@@ -220,7 +218,7 @@ impl Feed {
                 cut.map_or((None, state), |(moment, at, after)| (Some((moment, at)), after))
             };
             if let Some((moment, at)) = moment {
-                self.moment.lock().clone_from(&moment);
+                *self.moment.lock() = Some(moment.clone());
                 let (layout, is_last) = (pairing::layout_of(&before, &after), has_yielded(&after));
                 let users = last.as_ref().is_none_or(|(_, state)| state.users != after.users);
                 let mark = Mark {

@@ -11,14 +11,14 @@ use codis_client::{Follower, Socket, Timeouts};
 use codis_conventions::info::Position;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Capacity;
-use codis_proto::standby::v1::demand::{Start, Want};
+use codis_proto::standby::v1::demand::{Held, Start, Want};
 use codis_proto::standby::v1::supply::{self, Begin, OfGroup, Piece, SnapshotEnd, of_group::What};
 use codis_replication::LinkEvent;
 use codis_state::pairing;
 use tokio::time::{Instant, timeout};
 
 use super::feed::Feed;
-use super::losses;
+use super::history;
 use crate::capture::{self, PIECE_BYTES_MAX, SnapshotReader};
 use crate::follower::Inspected;
 use crate::{Result, StandbyError};
@@ -33,6 +33,8 @@ struct Sender<'a> {
     feed: &'a Feed,
     group: u32,
     serial: u64,
+    /// What the standby has; `None` before its first copy.
+    held: Option<Held>,
     /// What the master can load. The standby warns if its own servers can load less.
     master: Option<Capacity>,
 }
@@ -43,9 +45,10 @@ fn master_of(state: &pb::State, group: u32) -> Option<(&str, &str)> {
 }
 
 /// Serves a request until it fails, and then tells the standby why.
-pub(super) async fn send(feed: Arc<Feed>, Want { group, serial, starts }: Want) {
+pub(super) async fn send(feed: Arc<Feed>, Want { group, serial, starts, held }: Want) {
     let state = feed.context.state();
-    let mut sender = Sender { feed: &feed, group, serial, master: None };
+    let held = held.or_else(|| Some(history::held_at(&state, group, feed.moment.lock().clone()?)));
+    let mut sender = Sender { feed: &feed, group, serial, held, master: None };
     let replaced = feed.context.until(|now| master_of(now, group) != master_of(&state, group));
     let error = tokio::select! {
         Err(error) = sender.send(&state, &starts) => error,
@@ -65,14 +68,23 @@ impl Sender<'_> {
         servers.iter().skip(1).map(|server| server.address.clone()).collect()
     }
 
-    /// The master. After the primary has yielded, that is a replica whose offset stands still.
+    /// The master, if the standby may have its history. After the primary has yielded, that is a
+    /// replica whose offset stands still.
     async fn connect(&self, state: &pb::State) -> Result<ServerConnection> {
-        let product = &*self.feed.context.product;
-        let mut master = match master_of(state, self.group).filter(|_| pairing::is_standby(state)) {
-            Some((address, _)) => return Ok(ServerConnection::connect(product, address).await?),
-            None => ServerConnection::master(product, &View::of(state), self.group).await?,
-        };
-        master.stream().await?;
+        let (context, mut view) = (&self.feed.context, View::of(state));
+        let record = state.groups.get(&self.group).and_then(|group| group.servers.first());
+        if let Some(frozen) = record.filter(|_| pairing::is_standby(state)) {
+            return Ok(ServerConnection::connect(&*context.product, &frozen.address).await?);
+        }
+        // The leader lists the loss of a restarted master before it admits it.
+        if record.is_some_and(|master| master.restarted) {
+            view.guard(self.group);
+        }
+        let mut master = ServerConnection::master(&*context.product, &view, self.group).await?;
+        let (.., info) = master.stream().await?;
+        if let Some(held) = &self.held {
+            history::check(&*context.read().await?, self.group, &info, held)?;
+        }
         Ok(master)
     }
 
@@ -121,11 +133,8 @@ impl Sender<'_> {
     /// Sends the stream from now on, and a snapshot beside it.
     async fn send_anew(&self, state: &pb::State) -> Result<Infallible> {
         let product = &*self.feed.context.product;
-        losses::await_record(&self.feed.context, self.group).await;
         let turn = self.feed.snapshot_turns.acquire().await;
         let mut master = self.connect(state).await?;
-        let now = self.feed.context.read().await?;
-        losses::refuse(&now, &self.feed.moment.lock())?;
         let (sockets, info) = (master.for_follower(product).await?, master.replication().await?);
         let now = info.position().filter(|_| info.has_backlog == Some(true));
         // A master keeps its writes for replicas only after one has asked for a snapshot.
@@ -144,7 +153,8 @@ impl Sender<'_> {
                 Some(begun) => begun,
                 None => Begun::including(product, (&mut master, &replicas), (&id, offset)).await?,
             };
-            self.send_snapshot(SnapshotReader::new(begun)).await
+            let label = capture::label(self.feed.standby, self.group);
+            self.send_snapshot(SnapshotReader::new(begun, &label)).await
         };
         let mut pump = pin!(self.pump(&address, follower));
         let included = tokio::select! {

@@ -4,12 +4,12 @@
 //! backlogs have the rest. So any leader can go on, and a standby that is gone costs nothing.
 //!
 //! - `feed` serves one stream to the standby, and `group` sends one group on it.
-//! - `losses` keeps a group that has lost its keys from emptying the standby.
+//! - `history` keeps a group that has lost writes from taking them from the standby.
 //! - `switchover` stops the writes when the standby asks for that.
 
 mod feed;
 mod group;
-mod losses;
+mod history;
 mod switchover;
 
 use std::sync::Arc;

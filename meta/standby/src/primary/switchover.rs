@@ -18,7 +18,7 @@ use pb::pairing_change::Step;
 use tokio::time::{sleep, timeout};
 
 use super::feed::moment_of;
-use super::{check_way_back, losses};
+use super::{check_way_back, history};
 use crate::context::Context;
 use crate::follower::Inspected;
 use crate::{Result, Standby, StandbyError};
@@ -81,14 +81,19 @@ impl Standby {
         if pairing::phase(&state) == Phase::Primary {
             // Whatever is known to fail must fail before any client waits.
             context.try_change(change.clone()).await?;
-            losses::refuse(&state, &caller.moment.clone().unwrap_or_default())?;
             let standby = context.pairing().peer.unwrap_or_default();
             check_way_back(context, caller, &standby.addresses).await?;
             let lost = state.proxies.values().filter(|it| it.presence() == pb::Presence::Lost);
             unreached(&state, &Vec::from_iter(lost.map(|proxy| proxy.token.clone())))?;
             let owners = groups_with_slots(&state);
             let masters = owners.iter().filter_map(|id| state.groups.get(id)?.servers.first());
-            try_join_all(masters.map(|it| Inspected::at(context, &it.address))).await?;
+            let masters =
+                try_join_all(masters.map(|it| Inspected::at(context, &it.address))).await?;
+            let (now, moment) = (context.state(), caller.moment.clone().unwrap_or_default());
+            for (group, master) in owners.into_iter().zip(masters) {
+                let held = history::held_at(&now, group, moment.clone());
+                history::check(&now, group, &master.info.replication, &held)?;
+            }
             context.change(change).await?;
         }
         let mut standing = context.node.standing();

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use codis_proto::meta::v1 as pb;
+use codis_proto::standby::v1::demand::Held;
 use pb::RefusalCode as Code;
 use pb::pairing::Phase;
 use pb::pairing_change::{Incomplete, Release, Serve, Staff};
@@ -41,6 +42,24 @@ pub fn layout_of(before: &pb::State, after: &pb::State) -> pb::Layout {
 pub fn owners(data: &pb::State) -> BTreeSet<u32> {
     let pending = data.pairing.as_ref().and_then(|pairing| pairing.pending.as_ref());
     owners_in(pending.map_or(&data.slots, |layout| &layout.slots))
+}
+
+/// What a standby has of a group at its newest moment; `None` before the first one.
+#[must_use]
+pub fn held(data: &pb::State, group: u32) -> Option<Held> {
+    let pairing = data.pairing.as_ref()?;
+    let mut moment = pairing.moment.clone()?;
+    moment.positions.retain(|own, _| *own == group);
+    moment.ticks.retain(|own, _| *own == group);
+    let (slots, placement) = match &pairing.pending {
+        Some(layout) => (&layout.slots, &layout.placement),
+        None => (&data.slots, &data.placement),
+    };
+    Some(Held {
+        moment: Some(moment),
+        slots: (0..).zip(slots).filter(|(_, slot)| slot.group == group).map(|it| it.0).collect(),
+        rules: placement.iter().flat_map(|placement| placement.rules.clone()).collect(),
+    })
 }
 
 fn owners_in(slots: &[pb::Slot]) -> BTreeSet<u32> {

@@ -20,8 +20,8 @@ use crate::operations::{self, Scope, Wanted};
 use crate::refusal::Refusal;
 use crate::{groups, identity, sync, text, version};
 
+pub use mirror::{held, layout_of, owners};
 pub(crate) use mirror::{is_changing, lose_reader};
-pub use mirror::{layout_of, owners};
 use roles::{Event, Role, SWITCHOVER_GENERATIONS};
 
 /// How many addresses of the other product are kept.
@@ -286,8 +286,10 @@ fn check_moment(moment: &pb::Moment) -> Result<(), Refusal> {
 
 /// Without what members of an older cluster version cannot read.
 fn as_stored(data: &pb::State, moment: pb::Moment) -> pb::Moment {
-    let loss_id_last = moment.loss_id_last.filter(|_| data.version >= version::V6);
-    pb::Moment { loss_id_last, ..moment }
+    match data.version >= version::V6 {
+        true => moment,
+        false => pb::Moment { loss_id_last: None, ticks: Default::default(), ..moment },
+    }
 }
 
 fn end_yield(data: &mut pb::State, last_writes: &pb::Moment) -> Result<(), Refusal> {

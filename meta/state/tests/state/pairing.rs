@@ -23,7 +23,7 @@ fn peer() -> pb::Peer {
 fn moment(offsets: &[(u32, u64)]) -> pb::Moment {
     let at = |offset| pb::StreamPosition { replication_id: "a".to_owned(), offset };
     let positions = offsets.iter().map(|(group, offset)| (*group, at(*offset))).collect();
-    pb::Moment { unix_ms: 1, positions, loss_id_last: None }
+    pb::Moment { unix_ms: 1, positions, ..Default::default() }
 }
 
 fn release(after: u64, offsets: &[(u32, u64)], is_last: bool) -> Change {

@@ -3,6 +3,7 @@
 mod clients;
 mod following;
 mod machines;
+mod restarts;
 mod roles;
 
 use crate::bed::{Bed, info, json, key_of, meta};

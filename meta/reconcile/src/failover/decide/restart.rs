@@ -67,6 +67,7 @@ pub(super) fn loss(inputs: Inputs<'_>, seen: &Observation) -> Option<pb::DataLos
         lag_ms: ticks.saturating_mul(1000),
         keys: keys.map(|before| pb::KeyCounts { before, after: seen.keys_of_clients() }),
         expires: inputs.is_cache(seen),
+        tick: if group.version >= V6 { seen.tick } else { 0 },
         ..pb::DataLoss::default()
     })
 }

@@ -1,0 +1,114 @@
+//! Keeps a group that has lost writes from taking them from the standby, which may have the only
+//! copy.
+//!
+//! After a restart or a failover, a master has a new history. The standby follows it if it contains
+//! the standby's position, or lacks no more than a failover may lose. Otherwise the standby keeps
+//! its moment until an operator has acknowledged the loss.
+
+use codis_conventions::info::Replication;
+use codis_proto::meta::v1 as pb;
+use codis_proto::standby::v1::demand::Held;
+use codis_state::losses;
+use pb::data_loss::Extent;
+
+use crate::{Result, StandbyError};
+
+/// What a standby has of a group if it has said only its moment.
+pub(super) fn held_at(state: &pb::State, group: u32, moment: pb::Moment) -> Held {
+    Held {
+        moment: Some(moment),
+        slots: slots_of(state, group).collect(),
+        rules: rules(state).into(),
+    }
+}
+
+fn slots_of(state: &pb::State, group: u32) -> impl Iterator<Item = u32> {
+    (0..).zip(&state.slots).filter(move |(_, slot)| slot.group == group).map(|(number, _)| number)
+}
+
+fn rules(state: &pb::State) -> &[pb::PlacementRule] {
+    state.placement.as_ref().map_or(&[], |placement| &placement.rules)
+}
+
+/// Refuses to give a standby the history of a group's master, if that would cost it writes.
+pub(super) fn check(
+    state: &pb::State,
+    group: u32,
+    master: &Replication,
+    held: &Held,
+) -> Result<()> {
+    let Some(moment) = &held.moment else { return Ok(()) };
+    // The standby has keys that have moved here since in other groups, at other positions.
+    let has_same_keys = held.rules == rules(state)
+        && slots_of(state, group).all(|slot| held.slots.binary_search(&slot).is_ok());
+    let shared = moment.positions.get(&group).and_then(|own| {
+        let mut histories = [master.position(), master.former_position()].into_iter().flatten();
+        histories.find(|history| history.id == own.replication_id).map(|it| it.offset >= own.offset)
+    });
+    let costs_writes = |loss: &pb::DataLoss| {
+        // A master remembers only two ids, and none that it had before it loaded an append-only
+        // file. But its data has a tick.
+        let has_tick = moment.ticks.get(&group).is_some_and(|tick| loss.tick >= *tick);
+        let has_moment = has_same_keys && (shared == Some(true) || has_tick);
+        // An offset also counts the commands that a replica has skipped.
+        loss.extent() == Extent::SkippedCommands || !has_moment && !losses::is_ordinary(loss)
+    };
+    let is_later =
+        |loss: &&pb::DataLoss| loss.group == group && Some(loss.id) > moment.loss_id_last;
+    match state.losses.iter().filter(is_later).any(costs_writes) {
+        true => Err(StandbyError::WritesLost(group)),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use codis_conventions::info::Info;
+
+    /// A standby has group 1 up to offset 100 of the history `a`, with tick 7, after loss 1.
+    fn is_held(loss: &pb::DataLoss, master: &str, slots: &[u32]) -> bool {
+        let slot = pb::Slot { group: 1, ..Default::default() };
+        let state =
+            pb::State { slots: vec![slot; 2], losses: vec![loss.clone()], ..Default::default() };
+        let position = pb::StreamPosition { replication_id: "a".into(), offset: 100 };
+        let (positions, ticks) = ([(1, position)].into(), [(1, 7)].into());
+        let moment = Some(pb::Moment { positions, ticks, loss_id_last: Some(1), unix_ms: 0 });
+        let held = Held { moment, slots: slots.to_vec(), rules: Vec::new() };
+        let info =
+            format!("# Replication role:master master_replid:b master_repl_offset:500 {master}");
+        check(&state, 1, &Info::parse(&info.replace(' ', "\r\n")).replication, &held).is_err()
+    }
+
+    fn loss(extent: Extent, lag_ms: u64, tick: u64) -> pb::DataLoss {
+        pb::DataLoss { id: 2, group: 1, extent: extent.into(), lag_ms, tick, ..Default::default() }
+    }
+
+    const CONTAINS: &str = "master_replid2:a second_repl_offset:101";
+    const LACKS: &str = "master_replid2:a second_repl_offset:100";
+
+    #[test]
+    fn a_standby_keeps_only_writes_that_a_failover_may_not_lose() {
+        for (loss, master, expected) in [
+            (loss(Extent::Seconds, 9000, 0), LACKS, true),
+            (loss(Extent::Seconds, 9000, 0), CONTAINS, false),
+            (loss(Extent::Seconds, 1000, 0), LACKS, false),
+            (loss(Extent::LastSecond, 0, 0), "", false),
+            (loss(Extent::All, 0, 0), "", true),
+            (loss(Extent::Unknown, 0, 6), "", true),
+            (loss(Extent::Unknown, 0, 7), "", false),
+            (loss(Extent::Unknown, 0, 0), CONTAINS, false),
+            (loss(Extent::SkippedCommands, 0, 0), CONTAINS, true),
+            (pb::DataLoss { id: 1, ..loss(Extent::All, 0, 0) }, "", false),
+            (pb::DataLoss { group: 2, ..loss(Extent::All, 0, 0) }, "", false),
+        ] {
+            assert_eq!(is_held(&loss, master, &[0, 1]), expected, "{loss:?} with {master:?}");
+        }
+    }
+
+    #[test]
+    fn a_position_says_nothing_about_keys_that_have_moved_to_the_group_since() {
+        assert!(is_held(&loss(Extent::Seconds, 9000, 7), CONTAINS, &[0]));
+        assert!(!is_held(&loss(Extent::Seconds, 9000, 7), CONTAINS, &[0, 1, 2]));
+    }
+}

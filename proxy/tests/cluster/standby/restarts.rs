@@ -1,0 +1,109 @@
+//! Restarts of servers and whole sites.
+
+use super::{Sites, catch_up, client, contents, status};
+use crate::bed::Bed;
+use codis_testbed::{Redis, Value, eventually};
+
+fn write_all(site: &Bed, value: &str) {
+    let pairs = String::from_iter((0..100).map(|number| format!(" key:{number} {value}")));
+    eventually("it takes writes", || client(site).run(&format!("MSET{pairs}")) == Value::ok());
+}
+
+/// Crashes all servers of a site, and starts them from these files.
+fn restart_from(site: &mut Bed, files: &[Vec<u8>]) {
+    site.servers.iter().flatten().for_each(|server| server.process().freeze());
+    site.servers.iter_mut().flatten().for_each(Redis::kill);
+    for (server, file) in site.servers.iter_mut().flatten().zip(files) {
+        server.restart_with(Some(file));
+    }
+}
+
+fn snapshots_of(site: &Bed) -> Vec<Vec<u8>> {
+    site.servers.iter().flatten().map(Redis::snapshot).collect()
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_primary_that_returns_with_old_snapshots_leaves_the_standby_its_writes() {
+    let mut sites = Sites::following([1, 1]);
+    let Sites { west, east, .. } = &mut sites;
+    write_all(west, "old");
+    let files = snapshots_of(west);
+    // Each moment takes a second, so this is more than a failover may lose.
+    (0..4).for_each(|_| catch_up(east));
+    write_all(west, "new");
+    catch_up(east);
+    let kept = contents(east);
+    restart_from(west, &files);
+    eventually("it says why", || status(east).to_string().contains("loss acknowledge"));
+    assert_eq!(contents(east), kept);
+    assert!(east.admin.refused("standby switchover --confirm").contains("standby"));
+    east.admin.run("standby promote --force --confirm");
+    eventually("it serves", || client(east).run("GET key:7") == Value::bulk("new"));
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_loss_of_writes_that_the_standby_never_had_does_not_stop_it() {
+    let mut sites = Sites::following([1, 1]);
+    write_all(&sites.west, "old");
+    catch_up(&sites.east);
+    sites.cut(true);
+    let west = &mut sites.west;
+    let tick = |site: &Bed| site.servers[0][0].client().run("GET __codis_tick__");
+    let await_tick = |site: &Bed| {
+        let before = tick(site);
+        eventually("the leader ticks", || tick(site) != before);
+    };
+    await_tick(west);
+    let files = snapshots_of(west);
+    (0..4).for_each(|_| await_tick(west));
+    restart_from(west, &files);
+    write_all(west, "new");
+    assert!(west.state().losses.iter().any(codis_state::losses::is_certain));
+    sites.cut(false);
+    catch_up(&sites.east);
+    assert_eq!(contents(&sites.east), contents(&sites.west));
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_standby_goes_on_after_a_clean_restart_of_both_sites() {
+    let mut sites = Sites::following([1, 1]);
+    let Sites { west, east, .. } = &mut sites;
+    write_all(west, "old");
+    catch_up(east);
+    [&mut *west, &mut *east].into_iter().for_each(|site| site.group.members[0].kill());
+    for site in [&mut *west, &mut *east] {
+        let files = snapshots_of(site);
+        restart_from(site, &files);
+    }
+    [&mut *west, &mut *east].into_iter().for_each(|site| site.group.members[0].restart());
+    write_all(west, "new");
+    catch_up(east);
+    assert_eq!(contents(east), contents(west));
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_server_that_restarts_from_the_file_of_its_sync_follows_again() {
+    let mut sites = Sites::start([1, 1]);
+    write_all(&sites.west, "old");
+    for server in sites.east.servers.iter().flatten() {
+        // The server then keeps that file.
+        server.client().call(&["CONFIG", "SET", "save", "3600 1"]);
+    }
+    sites.east.admin.run(&sites.follow_command(1));
+    let Sites { west, east, .. } = &mut sites;
+    catch_up(east);
+    for server in &mut east.servers[0] {
+        eventually("it has loaded", || crate::bed::info(server, "master_link_status") == "up");
+        let folder = server.client().run("CONFIG GET dir").items()[1].text();
+        let file = std::fs::read(format!("{folder}/dump.rdb")).expect("it has the file");
+        server.restart_with(Some(&file));
+        eventually("it follows", || crate::bed::info(server, "role") == "slave");
+    }
+    write_all(west, "new");
+    catch_up(east);
+    assert_eq!(contents(east), contents(west));
+}
