@@ -13,6 +13,7 @@ use codis_proto::meta::v1 as pb;
 use codis_service::lag::Offsets;
 use tokio::time::Instant;
 
+use super::restart::Saving;
 use crate::server::recency::Recency;
 use crate::server::{Observation, Offset};
 
@@ -32,6 +33,8 @@ pub(crate) struct Last {
     /// The keys of clients at its last poll, and whether it may have had persistence then.
     pub(crate) keys: Option<u64>,
     pub(crate) may_persist: bool,
+    /// How its files could get its last writes then.
+    pub(crate) saving: Saving,
     /// Its offsets at the health checks, by the time since the first of them.
     offsets: Offsets,
     began: Option<Instant>,
@@ -62,6 +65,7 @@ impl Last {
     pub(crate) fn reach(&mut self, master: &Observation) {
         self.place = present(master).map(|place| (place.id.to_owned(), place.offset));
         (self.keys, self.may_persist) = (Some(master.keys_of_clients()), master.may_persist());
+        self.saving = Saving::of(master);
     }
 
     /// Records the position of a health check.

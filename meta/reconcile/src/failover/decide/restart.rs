@@ -12,9 +12,6 @@ use crate::failover::memory::{Memory, Note};
 use crate::server::Observation;
 use crate::server::recency::Recency;
 
-/// A snapshot that was this old at the last poll cannot have the last tick.
-const RECENT_SAVE_S: u64 = 2;
-
 /// The `actions`, after one that records the loss of the master which they admit. In this order, a
 /// leader that fails between the two forgets nothing.
 pub(super) fn with_loss(inputs: Inputs<'_>, mut actions: Vec<Action>) -> Vec<Action> {
@@ -76,23 +73,48 @@ pub(super) fn loss(inputs: Inputs<'_>, seen: &Observation) -> Option<pb::DataLos
 /// shutdown, so this excludes the other ways in which its file can have got that tick.
 pub(super) fn has_stopped_cleanly(inputs: Inputs<'_>, seen: &Observation) -> bool {
     let Inputs { group, memory: Memory { master, .. }, facts } = inputs;
-    let before = facts.last_polled(&group.master.address).filter(|it| it.is_run(&master.run_id));
-    let Some(before) = before.filter(|it| !it.has_failing_disk()) else { return false };
     // No tick was raised while the leader could not reach it.
     if master.outage.may_have_served || master.last.lag_of(seen).is_some_and(|lag| !lag.is_zero()) {
         return false;
     }
-    if before.has_aof() {
+    // The poll may have seen the new run already.
+    let before = facts.last_polled(&group.master.address).filter(|it| it.is_run(&master.run_id));
+    match before.map_or(master.last.saving, Saving::of) {
         // The kernel has the file's end, unless the machine or its disk has failed or hung.
-        return seen.has_aof() && !master.outage.was_silent;
+        Saving::EachWrite => seen.has_aof() && !master.outage.was_silent,
+        Saving::AtShutdown => true,
+        Saving::Otherwise => false,
     }
-    // A shutdown saves only with `save` points, which make other snapshots too.
-    let Info { process, persistence, .. } = &before.info;
-    let since_save_s = process.unix_us.zip(persistence.last_save_unix_s);
-    let since_save_s =
-        since_save_s.map(|(now_us, saved_s)| (now_us / 1_000_000).saturating_sub(saved_s));
-    let has_not_saved = persistence.saves == Some(0) || since_save_s > Some(RECENT_SAVE_S);
-    before.settings.saves() == Some(true) && persistence.is_saving == Some(false) && has_not_saved
+}
+
+/// How a master's files can get its last tick.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Saving {
+    /// It has an append-only file.
+    EachWrite,
+    /// It has `save` points, but has not been making a snapshot.
+    AtShutdown,
+    #[default]
+    Otherwise,
+}
+
+impl Saving {
+    pub(super) fn of(master: &Observation) -> Self {
+        /// A snapshot that was this old at the last poll cannot have the last tick.
+        const RECENT_SAVE_S: u64 = 2;
+        let Info { process, persistence, .. } = &master.info;
+        let since_save_s = process.unix_us.zip(persistence.last_save_unix_s);
+        let since_save_s =
+            since_save_s.map(|(now_us, saved_s)| (now_us / 1_000_000).saturating_sub(saved_s));
+        let has_not_saved = persistence.saves == Some(0) || since_save_s > Some(RECENT_SAVE_S);
+        let is_idle = persistence.is_saving == Some(false) && has_not_saved;
+        match master.settings.saves() {
+            _ if master.has_failing_disk() => Self::Otherwise,
+            _ if master.has_aof() => Self::EachWrite,
+            Some(true) if is_idle => Self::AtShutdown,
+            _ => Self::Otherwise,
+        }
+    }
 }
 
 /// Whether a server has only what clients have written since its start. Proxies use a master

@@ -65,7 +65,9 @@ pub(crate) async fn check_health<M, S: Masters>(
     group: &Group,
     master: &mut Master,
 ) -> Health {
-    let is_due = !master.run_id.is_empty() && master.ticked.elapsed() >= TICK_EVERY;
+    // Without a first tick, a master that restarts with all its data would seem to have none.
+    let is_time = master.last.tick == 0 || master.ticked.elapsed() >= TICK_EVERY;
+    let is_due = !master.run_id.is_empty() && is_time;
     let raise = is_due.then(|| (&*master.run_id, master.tick_min.max(master.last.tick + 1)));
     let check = context.servers.check_health(&master.address, raise);
     let deadline = match master.unanswered {
