@@ -1072,8 +1072,16 @@ table! { (Severity, Effect, Remedy);
          can get it from the primary, or from member {member}, which has received it"
         "这些组中没有服务器持有备用站点的最新时刻，因此它无法接管：{groups}。它们可以从主站点或收到该时刻的成员 {member} 获得它";
     StandbyBackupsPaused { url } Risk None ListBackups
-        "a standby makes no backups, so none reaches {url}. Schedule them at the primary, and end this schedule"
-        "备用站点不做备份，因此没有备份写入 {url}。请在主站点安排备份，并取消此处的安排";
+        "a standby makes no backups, so none reaches {url}. Schedule them at the primary too"
+        "备用站点不做备份，因此没有备份写入 {url}。请同时在主站点安排备份";
+    StandbyDiffers { setting, primary, standby } Note None None
+        "{setting} is {primary} at the primary, but {standby} at the standby"
+        "{setting} 在主站点为 {primary}，而在备用站点为 {standby}";
+    StandbyLacksReplicas { group, count, wanted } Risk None None
+        "group {group} of the standby could confirm no write after a promotion: write_acks is {wanted}, and its number \
+         of replicas would be {count}. Add servers with `codis-admin group add`"
+        "备用站点的组 {group} 在提升后无法确认任何写入：write_acks 为 {wanted}，而副本数将为 {count}。请用 \
+         `codis-admin group add` 添加服务器";
     SwitchoverWaits { reason } Outage WriteErrors None
         "the switchover is not over here, and perhaps neither site takes writes: {reason}. If the other site is gone \
          or cannot take over, run `codis-admin standby promote --force`"

@@ -165,8 +165,9 @@ impl Standby {
         }
         self.refuse_incomplete().await?;
         // The former primary would follow evictions too. And a server that skips one of the last
-        // writes would leave both sites without writes.
-        let codes = [Code::StandbyServerSmall, Code::StandbyServerUnfit];
+        // writes, or a group that cannot confirm any, would leave both sites without writes.
+        let codes =
+            [Code::StandbyServerSmall, Code::StandbyServerUnfit, Code::StandbyLacksReplicas];
         let mut problems = self.status(&context.state()).into_iter().flat_map(|it| it.problems);
         if let Some(problem) = problems.find(|it| codes.iter().any(|code| code.is_of(it))) {
             return refused(&problem.text);

@@ -6,8 +6,9 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
 use codis_raft::node::unix_ms;
-use codis_state::pairing::{self, messages};
+use codis_state::pairing::{self, messages, settings};
 use codis_state::ranges;
+use codis_state::settings::write_acks;
 use pb::pairing::Phase;
 
 use crate::Standby;
@@ -39,6 +40,13 @@ fn of_link(status: &api::StandbyStatus, reason: &str) -> Option<Problem> {
     }
 }
 
+/// Whether a group can confirm writes only after a sync that is under way.
+fn awaits_replicas(state: &pb::State, group: &pb::Group) -> bool {
+    let (syncing, others): (Vec<_>, Vec<_>) =
+        group.servers.iter().skip(1).partition(|server| server.sync.is_some());
+    !syncing.is_empty() && others.len() < write_acks(state, group) as usize
+}
+
 fn or(reason: String, usual: &str) -> String {
     if reason.is_empty() { usual.to_owned() } else { reason }
 }
@@ -53,6 +61,7 @@ impl Standby {
             peer: pairing.peer.clone(),
             phase: pairing.phase,
             hands_over: pairing.hands_over,
+            awaits_replicas: state.groups.values().any(|group| awaits_replicas(state, group)),
             promoted_unix_ms: promoted.map_or(0, |moment| moment.unix_ms),
             ..api::StandbyStatus::default()
         };
@@ -94,6 +103,9 @@ impl Standby {
             None => unix_ms().abs_diff(progress.moment_unix_ms),
         };
         status.lag_ms = (progress.moment_unix_ms > 0).then_some(lag_ms);
+        if let Some(standby) = &progress.settings {
+            status.differences = settings::differences(&settings::of(state), standby);
+        }
         status.lag_bytes = progress.lag_bytes.filter(|_| status.connected);
         let usual = match seen.peer.as_ref().map(Site::phase) {
             Some(Phase::Deposed) => "the former primary waits for `codis-admin standby follow`",
@@ -119,8 +131,6 @@ impl Standby {
                 member: pairing.holder
             }));
         }
-        let schedule = state.backups.iter().filter_map(|backups| backups.schedule.as_ref());
-        status.problems.extend(schedule.map(|it| problem!(StandbyBackupsPaused { url: it.url })));
         match primary.filter(|site| site.generation > pairing.generation) {
             _ if pairing.phase() == Phase::Promoting => Some(problem!(StandbyPromotionWaits {
                 reason: or(problem, &or(held_up, "it has just begun"))

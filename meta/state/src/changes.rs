@@ -26,7 +26,9 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::ServerAdd(change) => groups::add_server(data, change),
         Change::ServerRemove(change) => groups::remove_server(data, change),
         Change::ServerSetReplicaReads(change) => groups::set_replica_reads(data, change),
-        Change::GroupSetWriteAcks(change) => groups::set_write_acks(data, change),
+        Change::GroupSetWriteAcks(change) => {
+            pairing::settings::change(data, |data| groups::set_write_acks(data, change))
+        }
         Change::SlotsAssign(change) => slots::assign(data, change),
         Change::SlotsOffline(change) => slots::offline(data, change),
         Change::SlotActionCreate(change) => actions::create(data, change),
@@ -54,8 +56,12 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::ProxyAck(change) => proxies::acknowledge(data, change),
         Change::SentinelAdd(change) => sentinels::add(data, change, now),
         Change::SentinelRemove(change) => sentinels::remove(data, change),
-        Change::SettingsSet(change) => settings::set(data, change),
-        Change::ServerSettingsSet(change) => server_settings::set(data, change),
+        Change::SettingsSet(change) => {
+            pairing::settings::change(data, |data| settings::set(data, change))
+        }
+        Change::ServerSettingsSet(change) => {
+            pairing::settings::change(data, |data| server_settings::set(data, change))
+        }
         Change::BackupSchedule(change) => backups::schedule(data, change, now),
         Change::BackupOrder(change) => backups::order(data, change),
         Change::BackupResult(change) => backups::ended(data, change),

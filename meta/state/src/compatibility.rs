@@ -192,6 +192,11 @@ rows! {
         "it appears as a master, also on the Sentinel port and in ZooKeeper or etcd"
         "it appears as a replica, is not offered as a master, and closes all sessions when it is \
          replaced";
+    /// Whether a standby has the settings of its primary that applications notice.
+    standby_takes_settings: bool = false, since V6 true,
+        "`write_acks`, `script_keys`, and notifications of keys and maintenance, at a standby"
+        "they are its own, and `status` names differences"
+        "they follow the primary, and cannot be changed at the standby";
 }
 
 /// The chart's hooks read the setting themselves, so this row has no value.

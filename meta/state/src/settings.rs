@@ -321,6 +321,17 @@ pub fn write_acks(data: &pb::State, group: &pb::Group) -> u32 {
     group.write_acks.unwrap_or_else(all)
 }
 
+/// The groups with slots that have fewer replicas than `write_acks` requires, as (group, replicas,
+/// required replicas).
+pub fn lacking_replicas(data: &pb::State) -> impl Iterator<Item = (u32, u32, u32)> {
+    let groups = data.groups.values().filter_map(|group| {
+        let replicas = u32::try_from(group.servers.len().saturating_sub(1)).unwrap_or(u32::MAX);
+        let wanted = write_acks(data, group);
+        (replicas < wanted).then_some((group.id, replicas, wanted))
+    });
+    groups.filter(|(id, ..)| data.slots.iter().any(|slot| slot.group == *id))
+}
+
 /// The value of a flag.
 #[must_use]
 pub fn flag(data: &pb::State, setting: Setting) -> bool {

@@ -1739,6 +1739,12 @@ pub struct StandbyStatus {
     /// The product has yielded in a switchover, which is not over yet.
     #[prost(bool, tag = "11")]
     pub hands_over: bool,
+    /// A note for each setting that a switchover would change for applications.
+    #[prost(message, repeated, tag = "12")]
+    pub differences: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    /// At a new primary: replicas that `write_acks` needs are still being attached.
+    #[prost(bool, tag = "13")]
+    pub awaits_replicas: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeStandbyRequest {

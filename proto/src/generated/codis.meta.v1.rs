@@ -343,6 +343,19 @@ pub struct Layout {
     #[prost(message, optional, tag = "2")]
     pub placement: ::core::option::Option<Placement>,
 }
+/// The settings that applications notice when they go to the other product of a pair.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SiteSettings {
+    /// Of the product and of its servers, by name.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub values: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The groups that have their own `write_acks`.
+    #[prost(btree_map = "uint32, uint32", tag = "2")]
+    pub write_acks: ::prost::alloc::collections::BTreeMap<u32, u32>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UserList {
     #[prost(btree_map = "string, message", tag = "1")]
@@ -2742,6 +2755,9 @@ pub mod pairing_change {
         /// The `Pairing.generation` of the primary that has sent it. Since cluster version 6.
         #[prost(uint64, optional, tag = "7")]
         pub generation: ::core::option::Option<u64>,
+        /// The primary's, if the standby is to change its own. Since cluster version 6.
+        #[prost(message, optional, tag = "8")]
+        pub settings: ::core::option::Option<super::SiteSettings>,
     }
     /// Servers of the standby serve their groups' reads.
     #[derive(Clone, PartialEq, ::prost::Message)]

@@ -91,7 +91,7 @@ pub mod demand {
         #[prost(uint64, tag = "2")]
         pub floor: u64,
     }
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Progress {
         /// The moment that its servers have; 0 if they have none.
         #[prost(uint64, tag = "1")]
@@ -104,6 +104,11 @@ pub mod demand {
         /// The age of that moment. Not set by release 0.5.
         #[prost(uint64, optional, tag = "4")]
         pub lag_ms: ::core::option::Option<u64>,
+        /// Not set by release 0.5.
+        #[prost(message, optional, tag = "5")]
+        pub settings: ::core::option::Option<
+            super::super::super::meta::v1::SiteSettings,
+        >,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum What {
@@ -158,6 +163,11 @@ pub mod supply {
         /// When the moment was made, as in Heartbeat.
         #[prost(uint64, optional, tag = "5")]
         pub stream_ms: ::core::option::Option<u64>,
+        /// Not set by release 0.5.
+        #[prost(message, optional, tag = "6")]
+        pub settings: ::core::option::Option<
+            super::super::super::meta::v1::SiteSettings,
+        >,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct OfGroup {

@@ -83,11 +83,15 @@ impl Session {
             }
             StandbyCommand::Switchover { consent } => {
                 let what = "the primary then refuses writes, and this product takes them";
-                self.change_standby(What::Switchover(Empty {}), consent, |_| what.to_owned())
-                    .await?;
+                let plan = |status: &api::StandbyStatus| {
+                    let differences = status.differences.iter().map(output::problem);
+                    Vec::from_iter([what.to_owned()].into_iter().chain(differences)).join("; ")
+                };
+                let before = self.standby_status().await?;
+                self.change_standby(What::Switchover(Empty {}), consent, plan).await?;
                 let status = self.await_promotion().await?;
-                self.output
-                    .said("the roles are exchanged, and no write is lost: send the clients here");
+                let done = "the roles are exchanged, and no write is lost: send the clients here";
+                self.output.said(&output::standby::with_differences(done, &before));
                 status
             }
             StandbyCommand::Promote { partial, consent, .. } => {
@@ -140,7 +144,7 @@ impl Session {
         let until = Instant::now() + PROMOTION_TIME;
         loop {
             let status = self.standby_status().await?;
-            if status.phase() == Phase::Primary {
+            if status.phase() == Phase::Primary && !status.awaits_replicas {
                 return Ok(status);
             } else if Instant::now() >= until {
                 return Err(Failure::Said(format!(

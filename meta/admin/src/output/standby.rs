@@ -36,5 +36,11 @@ pub(crate) fn lines(status: &api::StandbyStatus) -> Vec<String> {
 /// The same with its problems.
 pub(crate) fn whole(status: &api::StandbyStatus) -> String {
     let problems = status.problems.iter().map(|it| format!("warning: {}", super::problem(it)));
-    Vec::from_iter(lines(status).into_iter().chain(problems)).join("\n")
+    with_differences(&Vec::from_iter(lines(status).into_iter().chain(problems)).join("\n"), status)
+}
+
+/// A text, followed by the settings in which the two sites differ.
+pub(crate) fn with_differences(text: &str, status: &api::StandbyStatus) -> String {
+    let notes = status.differences.iter().map(|it| printable(&super::problem(it)));
+    super::noted(text, &Vec::from_iter(notes))
 }

@@ -322,8 +322,9 @@ impl Link {
             return Err(StandbyError::Protocol("an incomplete mark"));
         };
         let age = self.age(mark.stream_ms.unwrap_or(moment.unix_ms));
-        let (is_last, generation) = (mark.is_last, self.generation);
-        let mark = self.mark.insert(Mark { moment, layout, users, is_last, generation, age });
+        let (settings, is_last, generation) = (mark.settings, mark.is_last, self.generation);
+        let mark =
+            self.mark.insert(Mark { moment, layout, users, settings, is_last, generation, age });
         let marks = &mut self.session.model.lock().marks;
         if marks.len() >= MARKS_MAX {
             // The oldest ones are the next to be complete.

@@ -143,6 +143,7 @@ impl Session {
                 .collect(),
             reached: None,
             heartbeat: None,
+            primary_settings: None,
             unstaffed: Vec::new(),
             blank: Default::default(),
             linked: Default::default(),

@@ -30,6 +30,8 @@ pub(super) struct Mark {
     pub(super) moment: pb::Moment,
     pub(super) layout: Arc<pb::Layout>,
     pub(super) users: Arc<pb::UserList>,
+    /// `None` from release 0.5.
+    pub(super) settings: Option<pb::SiteSettings>,
     pub(super) is_last: bool,
     pub(super) generation: u64,
     pub(super) age: Age,
@@ -153,6 +155,8 @@ pub(super) struct Model {
     pub(super) reached: Option<(u64, Age)>,
     /// The last one, while the link is up.
     pub(super) heartbeat: Option<Heartbeat>,
+    /// Those of the last mark that was released.
+    pub(super) primary_settings: Option<pb::SiteSettings>,
     /// The primary's groups that lack servers here.
     pub(super) unstaffed: Vec<u32>,
     /// The servers that have told the port that they have no history. After a snapshot that they

@@ -63,6 +63,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
             users: has_new_users.then(|| pb::UserList::clone(&mark.users)),
             is_last: mark.is_last,
             generation: Some(mark.generation),
+            settings: mark.settings.clone().filter(|it| pairing::settings::lacks(&state, it)),
         };
         let now = context.step(Step::Release(release)).await?;
         if is_new_layout && now.epoch != state.epoch && !mark.is_last {
@@ -72,6 +73,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
 
         let mut model = session.model.lock();
         model.problem.clear();
+        model.primary_settings.clone_from(&mark.settings);
         let owners = pairing::owners(&now);
         for ((group, track), position) in tracks.into_iter().zip(mark.moment.positions.values()) {
             let released = &mut model.groups.entry(group).or_default().released;

@@ -1,10 +1,12 @@
 //! What a standby's leader reports, to operators and to the primary.
 
 use codis_conventions::text::count;
-use codis_problems::{Problem, problem};
+use codis_problems::{Code, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::demand::Progress;
+use codis_state::pairing::settings;
+use codis_state::settings::lacking_replicas;
 
 use super::Session;
 use super::model::{Age, Condition, Facts, GroupCopy, Model, shortfall};
@@ -89,6 +91,23 @@ impl Session {
                     .filter_map(|it| of_server(&model, &self.port, group.id, &it.address)),
             );
         }
+        let lacks = |(group, count, wanted): (u32, u32, u32)| {
+            problem!(StandbyLacksReplicas { group, count, wanted })
+        };
+        status.problems.extend(lacking_replicas(state).map(lacks));
+        let schedule = state.backups.iter().filter_map(|backups| backups.schedule.as_ref());
+        let primary = model.primary_settings.as_ref();
+        if status.connected
+            && model.reached.is_some()
+            && !primary.is_some_and(settings::has_backups)
+        {
+            status
+                .problems
+                .extend(schedule.map(|it| problem!(StandbyBackupsPaused { url: it.url })));
+        }
+        if let Some(primary) = primary {
+            status.differences = settings::differences(primary, &settings::of(state));
+        }
         problem(&model)
     }
 
@@ -97,10 +116,14 @@ impl Session {
         let problem = self.report(&state, &mut status);
         // A moment that a group has lost must not reassure the primary's operators.
         let is_complete = self.incomplete(&state).is_some_and(|groups| groups.is_empty());
+        // These do not hold it up.
+        let codes = [Code::StandbyLacksReplicas, Code::StandbyBackupsPaused];
+        status.problems.retain(|it| !codes.iter().any(|code| code.is_of(it)));
         Progress {
             moment_unix_ms: if is_complete { status.moment_unix_ms } else { 0 },
             lag_bytes: status.lag_bytes,
             lag_ms: status.lag_ms,
+            settings: Some(settings::of(&state)),
             problem: status.problems.into_iter().next().map_or(problem, |problem| problem.text),
         }
     }

@@ -227,6 +227,7 @@ impl Feed {
                     users: users.then(|| pb::UserList { users: after.users.clone() }),
                     is_last,
                     stream_ms: Some(self.stream_ms(at)),
+                    settings: Some(pairing::settings::of(&after)),
                 };
                 self.send(What::Mark(mark)).await;
                 last = Some((layout, Arc::clone(&after)));

@@ -13,7 +13,7 @@ use pb::pairing::Phase;
 use pb::pairing_change::{Incomplete, Release, Serve, Staff};
 
 use super::roles::{Event, Role};
-use super::{as_stored, check_moment, get_mut, in_phase};
+use super::{as_stored, check_moment, get_mut, in_phase, settings};
 use crate::limits::SLOT_COUNT;
 use crate::refusal::Refusal;
 use crate::{groups, identity, placement_rules, slots, spares, sync, users, version};
@@ -160,11 +160,14 @@ pub(super) fn release(data: &mut pb::State, step: &Release) -> Result<(), Refusa
             && layout.placement == data.placement
     };
     let layout = layout.filter(|layout| !is_current(layout));
+    let mut role = Role::of(data);
     if step.is_last {
         let generation = step.generation.filter(|_| data.version >= version::V6);
-        let generation = generation.unwrap_or(pairing.generation);
-        Role::of(data).after(Event::LastMoment { generation })?.store(data);
+        role =
+            role.after(Event::LastMoment { generation: generation.unwrap_or(role.generation) })?;
     }
+    step.settings.iter().for_each(|primary| settings::take(data, primary));
+    role.store(data);
     if let Some(list) = &step.users {
         data.users.clone_from(&list.users);
     }

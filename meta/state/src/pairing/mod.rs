@@ -1,12 +1,14 @@
 //! A product's part in a pair of a primary and its standby.
 //!
 //! - `roles` decides which of the two takes writes, and [`messages`] is what they tell each other.
-//! - `mirror` has the steps by which a standby keeps up with its primary.
+//! - `mirror` has the steps by which a standby keeps up with its primary, and [`settings`] the
+//!   settings that it takes with them.
 //! - This file has what a new role means for the product's servers and operations.
 
 pub mod messages;
 mod mirror;
 mod roles;
+pub mod settings;
 
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -65,7 +67,8 @@ pub(crate) fn refuse_unless_primary(data: &pb::State, change: &Change) -> Result
             | Change::UsersChange(_)
     );
     let needs_masters = match change {
-        Change::BackupSchedule(schedule) => !schedule.url.is_empty(),
+        // It waits for the day when the standby takes over.
+        Change::BackupSchedule(schedule) => !schedule.url.is_empty() && data.version < version::V6,
         Change::BackupOrder(_)
         | Change::GroupPromoteBegin(_)
         | Change::GroupFailover(_)

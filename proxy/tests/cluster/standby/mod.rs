@@ -5,6 +5,7 @@ mod following;
 mod machines;
 mod restarts;
 mod roles;
+mod settings;
 
 use crate::bed::{Bed, info, json, key_of, meta};
 use codis_testbed::{Client, MemberOptions, Redis, Relay, Value, eventually};

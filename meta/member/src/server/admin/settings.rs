@@ -4,7 +4,7 @@ use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::compatibility::Compatibility;
-use codis_state::settings::{SPECS, Setting, Spec, number, text, write_acks};
+use codis_state::settings::{SPECS, Setting, Spec, lacking_replicas, number, text};
 use pb::command::Change;
 use tonic::{Request, Status};
 
@@ -78,7 +78,8 @@ pub(super) async fn refuse_without_replicas(
     let lacking = serving.node.read(move |state| {
         // Other faults of the change are reported when it is made.
         let after = state.after(&change).ok()?;
-        lacking(&after).find(|group| !lacking(state.data()).any(|before| before == *group))
+        lacking_replicas(&after)
+            .find(|group| !lacking_replicas(state.data()).any(|before| before == *group))
     });
     let Some((group, replicas, wanted)) = lacking.await? else { return Ok(()) };
     Err(Status::failed_precondition(format!(
@@ -86,17 +87,6 @@ pub(super) async fn refuse_without_replicas(
          could be confirmed. Add replicas first, or set write_acks for other groups alone: see \
          `codis-admin group write-acks --help`"
     )))
-}
-
-/// The groups with slots that have fewer replicas than `write_acks` requires, as (group, replicas,
-/// required replicas).
-pub(super) fn lacking(data: &pb::State) -> impl Iterator<Item = (u32, u32, u32)> {
-    let groups = data.groups.values().filter_map(|group| {
-        let replicas = u32::try_from(group.servers.len().saturating_sub(1)).unwrap_or(u32::MAX);
-        let wanted = write_acks(data, group);
-        (replicas < wanted).then_some((group.id, replicas, wanted))
-    });
-    groups.filter(|(id, ..)| data.slots.iter().any(|slot| slot.group == *id))
 }
 
 pub(super) async fn list(

@@ -103,7 +103,8 @@ async fn of(
             found.extend(libraries.problems(data));
             found.extend(data.imports.iter().filter_map(operations::interrupted));
             found.extend(risks.open);
-            found.extend(status.standby.iter().flat_map(|it| it.problems.clone()));
+            let of_pair = status.standby.iter().flat_map(|it| [&it.problems, &it.differences]);
+            found.extend(of_pair.flatten().cloned());
             (status, rest, found, troubles)
         })
         .await?;
