@@ -186,7 +186,7 @@ rows! {
         "it is a note in `status`, and its servers can be promoted"
         "it fails `status --check`, a replica that is ahead gets no planned promotion, and a master \
          no import or restore";
-    /// Whether a site without writes appears as a replica, and a deposed one closes all sessions.
+    /// Whether a site without writes appears as a replica, and closes all sessions then.
     shows_role_of_site: bool = false, since V6 true,
         "a standby, or a primary that was replaced"
         "it appears as a master, also on the Sentinel port and in ZooKeeper or etcd"

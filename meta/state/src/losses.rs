@@ -44,6 +44,11 @@ pub fn is_ordinary(loss: &pb::DataLoss) -> bool {
     loss.extent() != Extent::Unknown && !is_certain(loss)
 }
 
+/// Whether a standby may keep writes because of it. It then stays until it is acknowledged.
+fn may_hold_standby(data: &pb::State, loss: &pb::DataLoss) -> bool {
+    data.version >= V6 && data.pairing.is_some() && (!is_ordinary(loss) || loss.omitted > 0)
+}
+
 fn of_past(group: u32, past: &pb::PastLoss) -> pb::DataLoss {
     let loss = past.loss.unwrap_or_default();
     let extent = match loss {
@@ -83,7 +88,10 @@ fn add(data: &mut pb::State, loss: pb::DataLoss) {
         let keys = loss.keys.map_or(0, |keys| keys.before.saturating_sub(keys.after));
         (!loss.expires, is_certain(loss), loss.extent() == Extent::All, keys, loss.lag_ms)
     };
-    let smallest = own().min_by_key(|(_, loss)| size(loss)).filter(|_| own().count() > LISTED_MAX);
+    // A standby looks only at the losses after its moment, so the newest must count the others.
+    let is_paired = data.version >= V6 && data.pairing.is_some();
+    let older = own().filter(|(_, loss)| !is_paired || loss.id != data.loss_id_last);
+    let smallest = older.min_by_key(|(_, loss)| size(loss)).filter(|_| own().count() > LISTED_MAX);
     let Some((place, _)) = smallest else { return };
     let omitted = data.losses.remove(place).omitted.saturating_add(1);
     if let Some(newest) = data.losses.iter_mut().rfind(|loss| loss.group == group) {
@@ -93,7 +101,7 @@ fn add(data: &mut pb::State, loss: pb::DataLoss) {
 
 /// Records the loss of a promotion that has just named the new master.
 pub(super) fn of_promotion(data: &mut pb::State, change: &pb::GroupPromoteAdvance, unix_ms: u64) {
-    let (hour, has_list) = (data.hours, data.version >= V5);
+    let (hour, has_list, has_ticks) = (data.hours, data.version >= V5, data.version >= V6);
     let group = groups::get_mut(data, change.group);
     // Whatever the new master lacks, the group lacks from now on.
     let has_skipped = std::mem::take(&mut group.servers[0].incomplete);
@@ -125,7 +133,8 @@ pub(super) fn of_promotion(data: &mut pb::State, change: &pb::GroupPromoteAdvanc
         return;
     }
     let (successor, keys, expires) = (target.clone(), change.keys, change.is_cache);
-    let mut loss = pb::DataLoss { successor, keys, expires, ..of_past(group.id, &past) };
+    let tick = if has_ticks { change.unchecked_tick.unwrap_or(failover.tick) } else { 0 };
+    let mut loss = pb::DataLoss { successor, keys, expires, tick, ..of_past(group.id, &past) };
     if loss.extent() == Extent::Unknown && keys.is_some_and(|it| it.before > 0 && it.after == 0) {
         loss.set_extent(Extent::All);
     }
@@ -172,5 +181,8 @@ pub(super) fn acknowledge(
 pub(super) fn forget_old(data: &mut pb::State) {
     let is_recent = |hour: u64| data.hours.saturating_sub(hour) <= HOURS_MAX;
     data.groups.values_mut().for_each(|group| group.losses.retain(|loss| is_recent(loss.hour)));
-    data.losses.retain(|loss| !loss.expires || is_recent(loss.hour));
+    let stays = |loss: &&pb::DataLoss| {
+        !loss.expires || is_recent(loss.hour) || may_hold_standby(data, loss)
+    };
+    data.losses = data.losses.iter().filter(stays).cloned().collect();
 }

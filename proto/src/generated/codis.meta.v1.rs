@@ -525,7 +525,7 @@ pub struct DataLoss {
     /// How many smaller losses of the group were left out of the list for lack of room.
     #[prost(uint32, tag = "12")]
     pub omitted: u32,
-    /// The tick in the data that a restarted master has loaded; 0 for none. Since cluster version 6.
+    /// The tick in the data with which the group has gone on; 0 for none. Since cluster version 6.
     #[prost(uint64, tag = "13")]
     pub tick: u64,
 }

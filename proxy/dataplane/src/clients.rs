@@ -61,7 +61,7 @@ cut_reasons! {
     Crowded: "crowded",
     /// It was subscribed on the cluster port, and would now miss messages or get them twice.
     NodesChanged: "nodes_changed",
-    /// It was blocked, subscribed, tracking or in a transaction when the other site was promoted.
+    /// It was blocked, subscribed, tracking or in a transaction when the other site took over.
     Deposed: "deposed",
 }
 

@@ -52,6 +52,10 @@ pub struct Rules {
     pub compatibility: Compatibility,
 }
 
+/// The host of a standby's master in ROLE and INFO. A proxy does not know where clients reach the
+/// other site, but client libraries need a host name. No resolver knows this one (RFC 6761).
+pub const UNKNOWN_MASTER: &str = "primary.invalid";
+
 impl Rules {
     /// Whether the servers that the topology names as masters may be replicas.
     #[must_use]

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
-use super::group;
+use super::{group, history};
 use crate::context::Context;
 use crate::{Result, Standby, StandbyError};
 
@@ -247,9 +247,14 @@ impl Feed {
 
     /// A moment, when it was made, and the primary's state just after it.
     async fn cut(&self) -> Result<(pb::Moment, Instant, Arc<pb::State>)> {
-        let loss_id_last = Some(self.context.state().loss_id_last);
+        let state = self.context.state();
+        let loss_id_last = Some(state.loss_id_last);
         // Groups without slots have no writes of clients, so any position is one of the moment.
         let others = self.sent.lock().clone();
+        let last = self.moment.lock().clone();
+        if let Some(moment) = last {
+            history::check_drained(&state, &moment, |group| others.contains_key(&group))?;
+        }
         let cut = cut_after(&self.context.product, unix_ms().saturating_sub(CUT_LEAD_MS)).await?;
         let after = self.context.read().await?;
         if !cut.fits(&after) || pairing::is_standby(&after) {

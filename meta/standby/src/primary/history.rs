@@ -50,15 +50,36 @@ pub(super) fn check(
         // file. But its data has a tick.
         let has_tick = moment.ticks.get(&group).is_some_and(|tick| loss.tick >= *tick);
         let has_moment = has_same_keys && (shared == Some(true) || has_tick);
-        // An offset also counts the commands that a replica has skipped.
-        loss.extent() == Extent::SkippedCommands || !has_moment && !losses::is_ordinary(loss)
+        let may_be_large = !losses::is_ordinary(loss) || loss.omitted > 0;
+        // An offset also counts the commands that a replica has skipped. But without an id, that
+        // may have been long before the moment.
+        let has_holes = loss.extent() == Extent::SkippedCommands && moment.loss_id_last.is_some();
+        has_holes || may_be_large && !has_moment
     };
-    let is_later =
-        |loss: &&pb::DataLoss| loss.group == group && Some(loss.id) > moment.loss_id_last;
-    match state.losses.iter().filter(is_later).any(costs_writes) {
+    match later_losses(state, moment).filter(|loss| loss.group == group).any(costs_writes) {
         true => Err(StandbyError::WritesLost(group)),
         false => Ok(()),
     }
+}
+
+/// Refuses moments that would move a standby's slots away from a group which has lost writes, and
+/// has been drained since. A group that `is_sent` has passed [`check`].
+pub(super) fn check_drained(
+    state: &pb::State,
+    moment: &pb::Moment,
+    is_sent: impl Fn(u32) -> bool,
+) -> Result<()> {
+    let large = later_losses(state, moment).filter(|loss| !losses::is_ordinary(loss));
+    let mut groups = large.map(|loss| loss.group).filter(|it| moment.positions.contains_key(it));
+    let drained = groups.find(|group| !is_sent(*group) && slots_of(state, *group).next().is_none());
+    drained.map_or(Ok(()), |group| Err(StandbyError::WritesLost(group)))
+}
+
+fn later_losses<'a>(
+    state: &'a pb::State,
+    moment: &'a pb::Moment,
+) -> impl Iterator<Item = &'a pb::DataLoss> {
+    state.losses.iter().filter(|loss| Some(loss.id) > moment.loss_id_last)
 }
 
 #[cfg(test)]
@@ -94,6 +115,7 @@ mod tests {
             (loss(Extent::Seconds, 9000, 0), CONTAINS, false),
             (loss(Extent::Seconds, 1000, 0), LACKS, false),
             (loss(Extent::LastSecond, 0, 0), "", false),
+            (pb::DataLoss { omitted: 1, ..loss(Extent::LastSecond, 0, 0) }, "", true),
             (loss(Extent::All, 0, 0), "", true),
             (loss(Extent::Unknown, 0, 6), "", true),
             (loss(Extent::Unknown, 0, 7), "", false),

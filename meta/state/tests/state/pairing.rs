@@ -175,3 +175,18 @@ fn a_standby_takes_the_settings_that_applications_notice_unless_it_is_of_release
         assert!(!east.state.data().settings.contains_key("failover_after"));
     }
 }
+
+#[test]
+fn the_loss_of_a_cache_outlasts_a_day_only_beside_a_standby() {
+    for (mut cluster, expected) in [(Cluster::with_groups(3), 0), (primary(), 1)] {
+        let (server, extent) = (address(1, 1), pb::data_loss::Extent::All.into());
+        let loss =
+            Some(pb::DataLoss { group: 1, server, extent, expires: true, ..Default::default() });
+        let restart = pb::MasterRestarted { loss, run_id: "run".into(), has_all_data: false };
+        cluster.ok(Change::MasterRestarted(restart));
+        for hours in 1..=30 {
+            cluster.ok(Change::HourPassed(pb::HourPassed { hours }));
+        }
+        assert_eq!(cluster.state.data().losses.len(), expected);
+    }
+}

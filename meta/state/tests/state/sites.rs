@@ -1,5 +1,5 @@
-//! Simulates both sites of a pair. Operators give any command at either site, while the link delays,
-//! repeats and drops the messages. The states and their answers to messages are the product's own.
+//! Simulates both sites of a pair. Operators give any command at either site, while the link
+//! delays, repeats and drops the messages. The states and their answers are the product's own.
 
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;

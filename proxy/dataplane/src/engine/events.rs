@@ -179,7 +179,12 @@ impl Engine {
         let rules_before = self.core.routes.topology.rules;
         let asks_more = self.core.install_topology(topology);
         if rules_before.access != topology.rules.access {
-            self.on_access();
+            self.core.mark_sessions();
+            self.pause.on_access(&mut self.core);
+            // The first topology is no change of the role.
+            if before > 0 {
+                self.close_sessions_of_former_primary();
+            }
         }
         if rules_before.appears_as_replica() != topology.rules.appears_as_replica() {
             self.modes.publish_role(&mut self.core);
@@ -200,26 +205,28 @@ impl Engine {
         self.handle_events();
     }
 
-    /// The product has another role beside its second site.
-    fn on_access(&mut self) {
+    /// Makes the clients of a former primary connect again, so that they find the new one.
+    fn close_sessions_of_former_primary(&mut self) {
         let core = &mut self.core;
-        core.mark_sessions();
-        self.pause.on_access(core);
         let rules = core.routes.topology.rules;
-        if rules.access != Access::ReadOnly {
-            return;
-        }
-        // It is deposed, so no job, message or invalidation will arrive here any more.
+        let closes_all = match rules.access {
+            Access::ReadWrite | Access::Switching => return,
+            Access::Standby if !rules.appears_as_replica() => return,
+            // At a deposed one, no job, message or invalidation would arrive any more.
+            Access::Standby | Access::ReadOnly => rules.appears_as_replica(),
+        };
         let open = core.sessions.iter().filter(|(session, target)| {
             core.is_open(*session) && target.entrance.port != Port::Sentinel
         });
         for session in Vec::from_iter(open.map(|(session, _)| session)) {
-            let target = &core.sessions[session];
+            let target = &mut core.sessions[session];
             if target.has_state() || target.stall == Stall::Blocked {
                 core.cut(session, CutReason::Deposed);
-            } else if rules.appears_as_replica() {
-                core.sessions[session].flags.insert(Flags::LEAVING);
-                core.finish_if_drained(session);
+            } else if closes_all && target.stall == Stall::None && target.is_quiet() {
+                core.close_when_drained(session);
+            } else if closes_all {
+                // Its requests that have waited are answered first.
+                target.flags.insert(Flags::LEAVING);
             }
         }
     }

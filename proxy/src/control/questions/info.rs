@@ -189,6 +189,10 @@ fn stats(fields: &mut Fields, _: &State, snapshot: &Snapshot) {
 fn replication(fields: &mut Fields, _: &State, snapshot: &Snapshot) {
     let is_replica = snapshot.topology.rules.appears_as_replica();
     fields.put("role", if is_replica { "slave" } else { "master" });
+    if is_replica {
+        fields.put("master_host", codis_dataplane::topology::UNKNOWN_MASTER);
+        fields.put("master_port", 0);
+    }
     fields.put("connected_slaves", 0);
 }
 

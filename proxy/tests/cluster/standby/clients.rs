@@ -43,7 +43,10 @@ fn every_sign_of_the_role_follows_a_switchover() {
     }
 
     of_east.run("SUBSCRIBE +switch-master");
+    let mut idle = client(west);
+    idle.run("PING");
     east.admin.run("standby switchover --confirm");
+    assert!(idle.is_closed());
     assert!(of_east.read().items()[2].text().ends_with(&east.proxies[0].port().to_string()));
     of_east.run("UNSUBSCRIBE");
     eventually("the east is the primary", || signs(east, &mut of_east) == [true; 7]);

@@ -44,6 +44,26 @@ fn a_primary_that_returns_with_old_snapshots_leaves_the_standby_its_writes() {
 
 #[test]
 #[ignore = "runs in make test-full"]
+fn draining_a_group_that_has_lost_its_keys_does_not_take_them_from_the_standby() {
+    let mut sites = Sites::following([1, 1]);
+    let Sites { west, east, .. } = &mut sites;
+    write_all(west, "old");
+    catch_up(east);
+    let kept = contents(east);
+    west.servers[0].iter_mut().for_each(Redis::kill);
+    west.servers[0].iter_mut().for_each(Redis::restart);
+    eventually("the loss is listed", || !west.state().losses.is_empty());
+    super::await_replicas(west);
+    west.admin.run("slots migrate --beg 0 --end 511 --gid 2 --wait --confirm");
+    eventually("it stays behind", || super::number(&status(east)["lag_ms"]) > 8000);
+    assert_eq!(contents(east), kept);
+    west.admin.run("loss acknowledge --gid 1");
+    catch_up(east);
+    assert_eq!(contents(east), contents(west));
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
 fn a_loss_of_writes_that_the_standby_never_had_does_not_stop_it() {
     let mut sites = Sites::following([1, 1]);
     write_all(&sites.west, "old");

@@ -69,7 +69,7 @@ fn a_switchover_and_the_way_back_lose_no_write_and_need_no_snapshot() {
         assert!(!to.admin.run("standby switchover --confirm").contains("s behind the primary"));
         eventually("the client is turned away", || bank.thread.is_finished());
         let (times, error) = bank.close();
-        assert!(error.is_some_and(|it| it.contains("READONLY")));
+        assert!(error.is_some_and(|it| it == CLOSED || it.contains("READONLY")));
         transfers += times.len();
         assert_eq!(client(to).run("INCR switchovers").error(), None);
         assert_eq!(Bank::transfers_at(to), transfers);

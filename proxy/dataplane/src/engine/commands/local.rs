@@ -15,6 +15,7 @@ use crate::resp::request::strict_integer;
 use crate::resp::{Request, encode, write};
 use crate::slots::SLOT_COUNT;
 use crate::topology::SlotState;
+use crate::topology::UNKNOWN_MASTER;
 
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
@@ -31,7 +32,7 @@ fn role(is_replica: bool) -> Vec<u8> {
     if is_replica {
         write::array(&mut out, 5);
         write::bulk(&mut out, b"slave");
-        write::bulk(&mut out, b"?");
+        write::bulk(&mut out, UNKNOWN_MASTER.as_bytes());
         write::integer(&mut out, 0);
         write::bulk(&mut out, b"connected");
         write::integer(&mut out, 0);
