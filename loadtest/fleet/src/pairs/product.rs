@@ -117,9 +117,11 @@ impl<'a> Product<'a> {
             let standby = Self::start(self.programs, &self.folder.join("standby"))?;
             let primary = self.cluster.group.addresses().join(",");
             standby.must(&format!("standby follow --primary {primary} --confirm"))?;
-            let mut reader = standby.cluster.proxies[0].client();
             wait("the standby has the keys", || {
-                reader.run("GET stock:1") == codis_testbed::Value::bulk("x")
+                // Its proxy closes all connections when it learns of its role.
+                let mut reader = standby.cluster.proxies[0].client();
+                let value = reader.try_send("GET stock:1\r\n").and_then(|()| reader.try_read());
+                value.is_ok_and(|value| value == codis_testbed::Value::bulk("x"))
             })?;
             self.standby = Some(Box::new(standby));
         } else {
