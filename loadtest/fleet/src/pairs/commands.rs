@@ -195,6 +195,12 @@ pub(super) fn hold(product: &mut Product<'_>, kind: Kind, wanted: Wanted) -> Che
     product.await_kind(if kind == Kind::Plan { Kind::Move } else { kind }, is_over)?;
     match kind {
         Kind::Import => wait("the import has its keys", || product.has_keys("shared", "imported"))?,
+        // Slots may go offline before the copy begins, and the rules then wait for their owner.
+        Kind::Rules if wanted == Wanted::Offline => wait("the copy has begun", || {
+            items(&product.json("operation list")["operations"])
+                .iter()
+                .all(|it| it["phase"] != "queued")
+        })?,
         // These delete keys too. The sweep goes on after its pause.
         Kind::Sweep | Kind::RulesSweep if matches!(wanted, Wanted::Import | Wanted::Restore) => {
             set_unlink(product, "+");
