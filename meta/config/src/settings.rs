@@ -3,7 +3,7 @@
 
 use super::HttpCompat;
 use super::initial::Initial;
-use codis_service::config::{Period, Secret};
+use codis_service::config::{ByteSize, Period, Secret};
 use codis_service::settings;
 use codis_state::settings::Setting;
 use std::ops::RangeInclusive;
@@ -100,6 +100,9 @@ settings! {
         /// The port on which the leader of a standby is the master of its servers, at the host of
         /// admin_addr. 0 for any free one.
         (Restart, Location) standby_port: u32 = 0, in 0..=65535;
+        /// How much the leader of a primary keeps in data_dir for a standby that is behind. It
+        /// never takes more than half of the free disk.
+        (Restart, Tuning) standby_spool_size: ByteSize = ByteSize(8 << 30);
 
         /// Whether to use TLS for connections to the Redis servers and the sentinels. A member
         /// inside a proxy takes this key and the ones below from the proxy's configuration.

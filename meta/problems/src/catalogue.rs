@@ -1060,6 +1060,14 @@ table! { (Severity, Effect, Remedy);
          Add servers there with `codis-admin spare add`"
         "主站点的组 {group} 在备用站点没有服务器；该组一旦拥有槽位，备用站点就会停止跟随。请在备用站点用 \
          `codis-admin spare add` 添加服务器";
+    PlanOutgrowsStandby { groups } Note None None
+        "the standby needs servers for these groups, or it stops following when they get slots: {groups}. Run \
+         `codis-admin scale --add` there first"
+        "备用站点需要为这些组准备服务器，否则它们获得槽位后备用站点会停止跟随：{groups}。请先在备用站点运行 \
+         `codis-admin scale --add`";
+    PlanDelaysStandby {} Note None None
+        "the standby receives the moved keys too, and lags meanwhile if its link is slower than the move"
+        "备用站点也会收到迁移的键；若链路慢于迁移，它在此期间会落后";
     StandbyServerUnfit { server, group, reason } Risk None CheckServer
         "{server} of group {group} cannot have a copy of the primary: {reason}"
         "组 {group} 的 {server} 无法持有主站点的副本：{reason}";

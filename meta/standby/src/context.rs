@@ -1,5 +1,6 @@
 //! What all tasks of a member share: the replicated state, the threads, and what they have seen.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -16,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use crate::follower::Session;
-use crate::primary::Fed;
+use crate::primary::{Fed, Recording, Spool};
 use crate::{Host, Parts, PortSettings, Result, StandbyError};
 
 pub(crate) struct Context {
@@ -32,6 +33,9 @@ pub(crate) struct Context {
     threads: Mutex<Option<Runtime>>,
     /// Counts the streams to the standby. Each ends when the next one begins.
     pub(crate) feeds: watch::Sender<u64>,
+    pub(crate) spool: Arc<Spool>,
+    /// Those that run, by group.
+    pub(crate) recordings: Mutex<BTreeMap<u32, Arc<Recording>>>,
     pub(crate) seen: Mutex<Seen>,
 }
 
@@ -54,9 +58,23 @@ pub(crate) fn own(step: Step) -> pb::PairingChange {
 }
 
 impl Context {
-    pub(crate) fn new(Parts { node, product, host, folder, port }: Parts) -> Self {
-        let (state, reading, threads, feeds, seen) = Default::default();
-        Self { node, product, host, folder, port, state, reading, threads, feeds, seen }
+    pub(crate) fn new(Parts { node, product, host, folder, spool, port }: Parts) -> Self {
+        let (state, reading, threads, feeds, recordings, seen) = Default::default();
+        let spool = Arc::new(Spool::new(spool));
+        Self {
+            node,
+            product,
+            host,
+            folder,
+            port,
+            state,
+            reading,
+            threads,
+            feeds,
+            spool,
+            recordings,
+            seen,
+        }
     }
 
     /// The threads for snapshots and streams. They start when they are first needed.
@@ -71,6 +89,7 @@ impl Context {
 
     pub(crate) fn stop_threads(&self) {
         self.threads.lock().take().into_iter().for_each(Runtime::shutdown_background);
+        self.recordings.lock().clear();
     }
 
     /// Forgets what was seen in another term or role.

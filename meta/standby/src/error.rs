@@ -66,17 +66,23 @@ pub enum StandbyError {
     /// The other product has sent something that it never should.
     #[error("the other product has sent {0}: upgrade both to the same release")]
     Protocol(&'static str),
-    /// The writes of a group have waited for the link for too long.
-    #[error("the link to the standby is slower than the writes of group {0}")]
-    SlowLink(u32),
+    /// The spool has no room for a group.
+    #[error(
+        "the spool of the primary's leader has had no room for group {0}: the link is down or too \
+         slow for its writes. See standby_spool_size in the members' settings"
+    )]
+    SpoolFull(u32),
+    /// A group's recording was given up.
+    #[error("the primary begins again with group {0}")]
+    NotSpooled(u32),
     /// The stream of a group ends, and the next master continues it.
     #[error("group {0} has a new master")]
     NewMaster(u32),
     /// The standby cannot have the primary's moments.
     #[error("group {0} has slots at the primary, but no server at the standby")]
     GroupMissing(u32),
-    /// The journal cannot be written or read.
-    #[error("cannot use the journal in {}: {error}", folder.display())]
+    /// The journal or the spool cannot be written or read.
+    #[error("cannot use the standby's files in {}: {error}", folder.display())]
     Journal {
         /// Its folder.
         folder: PathBuf,

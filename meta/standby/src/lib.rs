@@ -1,9 +1,9 @@
 //! Keeps a product in a second data centre up to date, and promotes it.
 //!
 //! ```text
-//!            primary                                         standby
-//! masters ──streams──> leader: feed ═══gRPC═══> leader: link ──> journal ──> port ──> all servers
-//! proxies <──cuts─────┘                                  └─moments─> release ┘ (up to a moment)
+//!             primary                                 standby
+//! masters ──streams──> spool ──> feed ═══gRPC═══> link ──> journal ──> port ──> all servers
+//! proxies <──cuts────────────────┘                 └─moments─> release ┘ (up to a moment)
 //! ```
 //!
 //! `docs/internals/standby.md` has the design, and [`codis_state::pairing`] the phases.
@@ -11,7 +11,8 @@
 //! - `role` starts one of two parts: `primary` runs on the leader of the primary, and `follower`
 //!   on that of the standby.
 //! - `peer` calls the other product, and `operator` has the operators' calls.
-//! - `capture` is what both sides leave out of snapshots and streams.
+//! - `capture` is what both sides leave out of snapshots and streams, and `track` how they store
+//!   them.
 //! - `report` turns what the leader knows into a status.
 //!
 //! Nothing here knows proxies' streams or the member's port: [`Host`] stands for them.
@@ -26,6 +27,7 @@ mod peer;
 mod primary;
 mod report;
 mod role;
+mod track;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -71,6 +73,15 @@ pub struct PortSettings {
     pub identity: Option<Reloaded<Identity>>,
 }
 
+/// Where the leader of a primary keeps what its standby has yet to receive.
+#[derive(Debug, Clone)]
+pub struct SpoolSettings {
+    /// Its contents are deleted at the start.
+    pub folder: PathBuf,
+    /// The most that it holds, besides one file for each group.
+    pub bytes_max: u64,
+}
+
 /// What a member brings to [`Standby::new`].
 pub struct Parts {
     /// The member.
@@ -81,6 +92,8 @@ pub struct Parts {
     pub host: Arc<dyn Host>,
     /// The folder of the journal.
     pub folder: PathBuf,
+    /// The spool.
+    pub spool: SpoolSettings,
     /// The port for the servers.
     pub port: PortSettings,
 }

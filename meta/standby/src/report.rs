@@ -1,12 +1,16 @@
 //! The status of a pair, as the leader of either product knows it.
 
+use std::collections::BTreeSet;
+
 use codis_backup::moment;
 use codis_problems::{Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
+use codis_proto::standby::v1::demand::Progress;
 use codis_raft::node::unix_ms;
 use codis_state::pairing::{self, messages, settings};
+use codis_state::placement_rules::groups_with_slots;
 use codis_state::ranges;
 use codis_state::settings::write_acks;
 use pb::pairing::Phase;
@@ -47,6 +51,22 @@ fn awaits_replicas(state: &pb::State, group: &pb::Group) -> bool {
     !syncing.is_empty() && others.len() < write_acks(state, group) as usize
 }
 
+/// The groups that get their first slots, if a standby may lack servers for them.
+fn lacking((before, after): (&pb::State, &pb::State), standby: &Progress) -> Vec<u32> {
+    let target = |slot: &pb::Slot| slot.action.as_ref().map_or(slot.group, |it| it.target);
+    let mut new = BTreeSet::from_iter(after.slots.iter().map(target));
+    let owners = groups_with_slots(before);
+    new.retain(|id| *id != 0 && !owners.contains(id) && !standby.groups.contains(id));
+    let size = |id: &u32| after.groups.get(id).map_or(0, |group| group.servers.len());
+    let unused = standby.groups.iter().filter(|id| size(id) == 0).count();
+    // A group may take all the spares that it wants before the next one exists.
+    let needed: usize = new.iter().skip(unused + 1).map(size).sum();
+    match new.len() <= unused || needed < standby.spares as usize {
+        true => Vec::new(),
+        false => new.into_iter().collect(),
+    }
+}
+
 fn or(reason: String, usual: &str) -> String {
     if reason.is_empty() { usual.to_owned() } else { reason }
 }
@@ -78,6 +98,23 @@ impl Standby {
         Some(status)
     }
 
+    /// What a change of a primary that `moves_keys`, or adds groups, does to its standby.
+    #[must_use]
+    pub fn notes_on(
+        &self,
+        (before, after): (&pb::State, &pb::State),
+        moves_keys: bool,
+    ) -> Vec<Problem> {
+        if before.pairing.is_none() || pairing::is_standby(before) {
+            return Vec::new();
+        }
+        let progress = self.context.seen.lock().fed.progress.clone();
+        let lacking = lacking((before, after), &progress.map(|it| it.0).unwrap_or_default());
+        let lacks = (!lacking.is_empty())
+            .then(|| problem!(PlanOutgrowsStandby { groups: ranges(lacking) }));
+        lacks.into_iter().chain(moves_keys.then(|| problem!(PlanDelaysStandby {}))).collect()
+    }
+
     fn of_primary(
         &self,
         (state, pairing): (&pb::State, &pb::Pairing),
@@ -88,6 +125,7 @@ impl Standby {
         if pairing.phase() == Phase::Deposed {
             return Some(deposed(pairing, pairing.moment.as_ref()));
         }
+        status.spooled_bytes = self.context.spool.bytes();
         let seen = self.context.seen.lock();
         // A greeting may arrive after its sender has begun to follow.
         if seen.fed.feed.is_none() && other_primary.is_some_and(|it| messages::is_rival(state, it))

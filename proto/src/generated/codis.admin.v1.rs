@@ -1745,6 +1745,9 @@ pub struct StandbyStatus {
     /// At a new primary: replicas that `write_acks` needs are still being attached.
     #[prost(bool, tag = "13")]
     pub awaits_replicas: bool,
+    /// At a primary: what waits for the standby on the leader's disk.
+    #[prost(uint64, tag = "14")]
+    pub spooled_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeStandbyRequest {

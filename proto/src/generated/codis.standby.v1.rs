@@ -66,6 +66,23 @@ pub mod demand {
         /// Not set before the first copy is complete, and by release 0.5.
         #[prost(message, optional, tag = "4")]
         pub held: ::core::option::Option<Held>,
+        /// A copy that was interrupted. It counts before the starts.
+        #[prost(message, optional, tag = "5")]
+        pub copy: ::core::option::Option<Received>,
+        /// The standby sends `Progress.received`. Not set by release 0.5.
+        #[prost(bool, tag = "6")]
+        pub acknowledges: bool,
+    }
+    /// What has arrived of a group.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Received {
+        #[prost(message, optional, tag = "1")]
+        pub writes: ::core::option::Option<Start>,
+        /// `Begin.snapshot_id`, and the length of that snapshot so far.
+        #[prost(fixed64, tag = "2")]
+        pub snapshot_id: u64,
+        #[prost(uint64, tag = "3")]
+        pub snapshot_bytes: u64,
     }
     /// What the standby has of a group.
     #[derive(Clone, PartialEq, ::prost::Message)]
@@ -90,6 +107,9 @@ pub mod demand {
         >,
         #[prost(uint64, tag = "2")]
         pub floor: u64,
+        /// How many bytes of the next command it has too.
+        #[prost(uint64, tag = "3")]
+        pub partial_bytes: u64,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Progress {
@@ -109,6 +129,14 @@ pub mod demand {
         pub settings: ::core::option::Option<
             super::super::super::meta::v1::SiteSettings,
         >,
+        /// By group, for the requests that have begun.
+        #[prost(btree_map = "uint32, message", tag = "6")]
+        pub received: ::prost::alloc::collections::BTreeMap<u32, Received>,
+        /// The groups that have servers, and the number of spares. Not set by release 0.5.
+        #[prost(uint32, repeated, tag = "7")]
+        pub groups: ::prost::alloc::vec::Vec<u32>,
+        #[prost(uint32, tag = "8")]
+        pub spares: u32,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum What {
@@ -208,6 +236,10 @@ pub mod supply {
         /// What the group's master can load, and so may send. Not set if it does not say.
         #[prost(message, optional, tag = "3")]
         pub master: ::core::option::Option<super::Capacity>,
+        /// Identifies that snapshot. If `Want.copy` has this id, only the rest follows. 0 from release
+        /// 0.5.
+        #[prost(fixed64, tag = "4")]
+        pub snapshot_id: u64,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Piece {

@@ -30,6 +30,9 @@ pub(crate) fn lines(status: &api::StandbyStatus) -> Vec<String> {
         let (groups, size) = (ranges(status.copying.iter().copied()), bytes(status.copied_bytes));
         lines.push(format!("copying group {groups}: {size} so far"));
     }
+    if status.spooled_bytes > 0 {
+        lines.push(format!("{} wait for it on the leader's disk", bytes(status.spooled_bytes)));
+    }
     lines
 }
 

@@ -171,6 +171,10 @@ mod tests {
             unreachable!()
         }
 
+        fn streams(&self) -> &crate::capture::Streams {
+            unreachable!()
+        }
+
         fn dialer(&self) -> &Dialer {
             unreachable!()
         }

@@ -8,7 +8,7 @@
 //! - `cut` finds the offsets for a mark, while the proxies `hold` their writes.
 //! - `server` is a connection to a server.
 //!
-//! A standby is fed from the same cuts, connections and snapshots.
+//! A standby is fed from the same cuts and connections, and its streams are `shared`.
 
 mod cut;
 mod duties;
@@ -18,6 +18,7 @@ mod retention;
 mod run;
 mod server;
 mod setback;
+mod shared;
 mod snapshot;
 mod stream;
 mod takeover;
@@ -39,6 +40,7 @@ use parking_lot::Mutex;
 pub use retention::{Shortening, shortened_retention};
 use run::Run;
 pub use server::ServerConnection;
+pub use shared::{Publisher, Streams};
 pub use snapshot::Begun;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -77,6 +79,8 @@ pub trait Product: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<()>>;
     /// Makes the cuts of this member.
     fn cuts(&self) -> &Cuts;
+    /// The replication streams that this member shares.
+    fn streams(&self) -> &Streams;
     /// Makes connections to servers.
     fn dialer(&self) -> &Dialer;
     /// The password of the servers; empty if they have none.

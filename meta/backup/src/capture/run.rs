@@ -245,9 +245,13 @@ impl Run {
         self.unstored_bytes() <= UNSTORED_BYTES_MAX
     }
 
-    /// Waits until there is plenty of room for writes.
+    /// Whether there is plenty of room for writes.
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.unstored_bytes() <= UNSTORED_BYTES_MAX / 2
+    }
+
     pub(super) async fn until_caught_up(&self) {
-        while self.unstored_bytes() > UNSTORED_BYTES_MAX / 2 {
+        while !self.is_caught_up() {
             sleep(LOOK_EVERY).await;
         }
     }

@@ -2,11 +2,14 @@
 
 use super::run::Run;
 use super::server::ServerConnection;
+use super::shared::Subscription;
+use super::track::continuation;
 use crate::format::Flush;
 use crate::{BackupError, Result, moment};
 use codis_client::{FollowError, Follower, Socket, Timeouts};
+use codis_conventions::info::Position;
 use codis_conventions::reserved::{WAIT_KEY, is_reserved};
-use codis_replication::{Command, LinkEvent, Writes};
+use codis_replication::{Command, CommandStream, Writes};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -21,7 +24,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 pub(super) struct Stream {
     pub(super) address: String,
-    replica: Follower<Socket>,
+    id: String,
+    /// `None` while the subscription has the bytes.
+    replica: Option<Follower<Socket>>,
+    subscription: Option<Subscription>,
+    /// The offset after the last byte that has arrived.
+    received: u64,
+    commands: CommandStream,
     /// What has arrived before the log could take it.
     held: VecDeque<Vec<u8>>,
     /// The offset of its next byte for the log.
@@ -64,22 +73,28 @@ impl Stream {
             FollowError::CannotResume => master.failed("its repl-backlog-size is too small"),
             error => master.failed(error),
         })?;
-        let (address, held) = (master.address.clone(), VecDeque::new());
-        Ok(Self { address, replica, held, offset, database: None })
+        Ok(Self {
+            address: master.address.clone(),
+            id: replica.link.id().to_owned(),
+            replica: Some(replica),
+            subscription: None,
+            received: offset,
+            commands: CommandStream::new(offset),
+            held: VecDeque::new(),
+            offset,
+            database: None,
+        })
     }
 
     /// The replication id under which it goes on.
     pub(super) fn id(&self) -> String {
-        self.replica.link.id().to_owned()
+        self.id.clone()
     }
 
     /// Stays connected for at most this time. With `has_room`, it keeps what arrives, and returns
     /// its size.
     pub(super) async fn hold(&mut self, has_room: bool, time: Duration) -> Result<usize> {
-        let received = match has_room {
-            true => self.replica.receive(time).await,
-            false => self.replica.alive_during(sleep(time)).await.map(|()| Vec::new()),
-        };
+        let received = self.receive(has_room, time).await;
         let mut bytes = received.map_err(|error| BackupError::server(&self.address, error))?;
         bytes.shrink_to_fit();
         let size = bytes.len();
@@ -87,16 +102,64 @@ impl Stream {
         Ok(size)
     }
 
+    /// Waits for bytes, or without room only for the time. It may return none.
+    async fn receive(
+        &mut self,
+        has_room: bool,
+        time: Duration,
+    ) -> std::result::Result<Vec<u8>, FollowError> {
+        let bytes = match (&mut self.replica, &mut self.subscription) {
+            (Some(replica), _) if has_room => replica.receive(time).await?,
+            (Some(replica), _) => replica.alive_during(sleep(time)).await.map(|()| Vec::new())?,
+            (None, Some(subscription)) => {
+                let bytes = subscription.next(self.received).await;
+                self.subscription.take_if(|_| bytes.is_none());
+                bytes.unwrap_or_default()
+            }
+            (None, None) => Vec::new(),
+        };
+        self.received += bytes.len() as u64;
+        Ok(bytes)
+    }
+
+    /// Uses the standby's stream in place of its own while there is one, and the store keeps up.
+    async fn choose_source(&mut self, run: &Run, group: u32) -> Result<()> {
+        let product = &*run.shared.product;
+        if self.replica.is_some() {
+            let may_share = self.held.is_empty() && run.is_caught_up();
+            let subscribe = || product.streams().subscribe(&self.address, &self.id, self.received);
+            self.subscription =
+                may_share.then(|| self.subscription.take().or_else(subscribe)).flatten();
+            self.replica.take_if(|_| self.subscription.iter().any(|it| it.offset <= self.received));
+        } else if self.subscription.is_none() || !run.has_room() {
+            let mut master = ServerConnection::master(product, &run.shared.view(), group).await?;
+            let sockets = master.for_follower(product).await?;
+            let (id, _, replication) = master.stream().await?;
+            while self.subscription.as_ref().is_some_and(Subscription::has_bytes) {
+                self.hold(true, Duration::ZERO).await?;
+            }
+            // The bytes that are held may be newer than the answer.
+            let end = Position { id: &self.id, offset: self.received };
+            if id != self.id || continuation(end, 0, &replication).is_none() {
+                return Err(master.failed("it does not continue its stream"));
+            }
+            self.replica = Self::attach(&master, sockets, id, self.received).await?.replica;
+            self.subscription = None;
+        }
+        Ok(())
+    }
+
     pub(super) async fn pump(mut self, run: &Run, group: u32) -> Result<Infallible> {
         // The time spent waiting for room, less the time since then that had room.
         let mut delay = Duration::ZERO;
         let behind = || BackupError::Behind { url: run.store.url("") };
         loop {
-            let (began, has_room) = (Instant::now(), run.has_room());
+            self.choose_source(run, group).await?;
+            let (began, has_room) = (Instant::now(), self.replica.is_none() || run.has_room());
             let received = match self.held.pop_front_if(|_| has_room) {
                 Some(bytes) => Ok(bytes),
-                None if has_room => self.replica.receive(Duration::MAX).await,
-                None => self.replica.alive_during(sleep(LOOK_EVERY)).await.map(|()| Vec::new()),
+                None if has_room => self.receive(true, Duration::MAX).await,
+                None => self.receive(false, LOOK_EVERY).await,
             };
             let bytes = match received {
                 Err(FollowError::Lost(_)) if delay > DELAY_HARMFUL => return Err(behind()),
@@ -110,7 +173,7 @@ impl Stream {
                 continue;
             }
             delay = delay.saturating_sub(began.elapsed());
-            self.replica.link.receive(&bytes);
+            self.commands.feed(&bytes);
             self.pass_on(run, group)?;
         }
     }
@@ -119,8 +182,7 @@ impl Stream {
     fn pass_on(&mut self, run: &Run, group: u32) -> Result<()> {
         let (mut bytes, mut flushes) = (Vec::new(), Vec::new());
         let failed = |why: &dyn std::fmt::Display| BackupError::server(&self.address, why);
-        while let Some(event) = self.replica.link.next().map_err(|error| failed(&error))? {
-            let LinkEvent::Command(command) = event else { continue };
+        while let Some(command) = self.commands.next().map_err(|error| failed(&error))? {
             if !command.is_whole() {
                 // Only a new snapshot has its effect.
                 run.log.lock().end(group);

@@ -136,6 +136,7 @@ fn standby(config: &MetaConfig) -> Result<StandbyAccess, String> {
         identity: identity.map_err(|error| error.to_string())?,
         listen: None,
         port: config.standby_port as u16,
+        spool_bytes: config.standby_spool_size.0,
     })
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use codis_backup::BackupError;
-use codis_backup::capture::{Cuts, Keeper, Product, View};
+use codis_backup::capture::{Cuts, Keeper, Product, Streams, View};
 use codis_client::Dialer;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::order::What;
@@ -56,13 +56,14 @@ struct Leader {
     links: Arc<Links>,
     access: ServerAccess,
     cuts: Cuts,
+    streams: Streams,
 }
 
 /// The product's servers and proxies, for backups and for a standby. It must be called on the
 /// member's runtime.
 pub(super) fn product(node: &Node, links: &Arc<Links>, access: ServerAccess) -> Arc<dyn Product> {
-    let cuts = Cuts::new(tokio::runtime::Handle::current());
-    Arc::new(Leader { node: node.clone(), links: Arc::clone(links), access, cuts })
+    let (cuts, streams) = (Cuts::new(tokio::runtime::Handle::current()), Streams::default());
+    Arc::new(Leader { node: node.clone(), links: Arc::clone(links), access, cuts, streams })
 }
 
 impl Backups {
@@ -202,6 +203,10 @@ impl Product for Leader {
 
     fn cuts(&self) -> &Cuts {
         &self.cuts
+    }
+
+    fn streams(&self) -> &Streams {
+        &self.streams
     }
 
     fn dialer(&self) -> &Dialer {

@@ -12,7 +12,7 @@ use codis_proto::standby::v1::{Demand, Site, standby_server};
 use codis_raft::node::Node;
 use codis_service::address::host_port;
 use codis_service::tls::{Identity, Reloaded, Trust};
-use codis_standby::{Host, PortSettings, Standby, StandbyError, Supplies};
+use codis_standby::{Host, PortSettings, SpoolSettings, Standby, StandbyError, Supplies};
 use codis_state::scripts::Peer;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
@@ -30,8 +30,9 @@ use super::serving::{About, Services};
 use crate::auth::Token;
 use crate::transport::{Dialer, Peers, reasons};
 
-/// The journal's folder in the member's `data_dir`.
+/// The folders of the journal and the spool in the member's `data_dir`.
 const JOURNAL: &str = "standby";
+const SPOOL: &str = "spool";
 
 /// How much may be on its way from the primary. With round trips of 50 ms, that is 80 MB/s.
 const WINDOW_BYTES: u32 = 4 << 20;
@@ -52,6 +53,8 @@ pub struct StandbyAccess {
     pub listen: Option<IpAddr>,
     /// Its number; 0 for any free one.
     pub port: u16,
+    /// The most that a primary's leader keeps for its standby.
+    pub spool_bytes: u64,
 }
 
 struct MemberHost {
@@ -86,7 +89,9 @@ pub(super) fn of(
         identity: access.identity,
     };
     let (node, folder) = (node.clone(), Path::new(&about.data_dir).join(JOURNAL));
-    Standby::new(codis_standby::Parts { node, product, host: Arc::new(host), folder, port })
+    let spool =
+        SpoolSettings { folder: folder.with_file_name(SPOOL), bytes_max: access.spool_bytes };
+    Standby::new(codis_standby::Parts { node, product, host: Arc::new(host), folder, spool, port })
 }
 
 impl Host for MemberHost {

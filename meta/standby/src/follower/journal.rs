@@ -1,19 +1,11 @@
 //! The primary's snapshots and streams, on the disk of the standby's leader.
 //!
-//! A *track* is one group's stream from some offset on, with or without a snapshot. It is a folder:
-//!
-//! ```text
-//! GROUP-NUMBER/
-//!     OFFSET-SEQUENCE-ID.log    the bytes after OFFSET, under the replication id ID
-//!     OFFSET-VERSION.rdb        a complete snapshot that includes OFFSET
-//! ```
-//!
-//! A moment is on the disk before it is released. So its holder can complete it after a crash.
+//! Each [`Track`] is a folder `GROUP-NUMBER`. A moment is on the disk before it is released. So its
+//! holder can complete it after a crash.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
@@ -21,65 +13,12 @@ use codis_proto::meta::v1 as pb;
 use parking_lot::Mutex;
 use pb::StreamPosition;
 
+use crate::track::{SharedTrack, Track};
 use crate::{Result, StandbyError};
-
-/// A file of a stream ends after this many bytes, so that it can be deleted.
-const SEGMENT_BYTES: u64 = 8 << 20;
 
 /// What stays free for the Raft log: this many bytes, or this part of a small disk.
 const RESERVE_BYTES: u64 = 1 << 30;
 const RESERVE_DIVISOR: u64 = 10;
-
-/// The name of a snapshot that is still arriving.
-const PARTIAL: &str = "partial";
-
-pub(super) type SharedTrack = Arc<Mutex<Track>>;
-
-struct Segment {
-    id: String,
-    start: u64,
-    len: u64,
-    path: PathBuf,
-    /// How many of its bytes are known to be on the disk; `None` for not even its name.
-    synced: Option<u64>,
-}
-
-impl Segment {
-    fn end(&self) -> u64 {
-        self.start + self.len
-    }
-}
-
-/// A complete RDB file.
-#[derive(Debug, Clone)]
-pub(super) struct Snapshot {
-    pub(super) offset: u64,
-    pub(super) format: u16,
-    pub(super) path: PathBuf,
-}
-
-/// See the module documentation.
-pub(super) struct Track {
-    folder: PathBuf,
-    /// Never empty. The last one is `file`.
-    segments: VecDeque<Segment>,
-    file: File,
-    sequence: u64,
-    /// The end of its last whole command.
-    whole_end: u64,
-    pub(super) snapshot: Option<Snapshot>,
-    /// It is of no use until its snapshot is complete.
-    pub(super) awaits_snapshot: bool,
-    /// Servers may have the stream up to here, so it is never cut before this offset.
-    pub(super) floor: u64,
-}
-
-/// A snapshot that is being written.
-pub(super) struct PartialSnapshot {
-    folder: PathBuf,
-    file: File,
-    pub(super) bytes: u64,
-}
 
 /// The tracks in one folder.
 pub(super) struct Journal {
@@ -88,11 +27,8 @@ pub(super) struct Journal {
     tracks: Vec<(PathBuf, Weak<Mutex<Track>>)>,
 }
 
-fn open_for_writing(path: &Path) -> io::Result<File> {
-    File::options().write(true).create(true).truncate(false).open(path)
-}
-
-fn check_room(folder: &Path) -> Result<()> {
+/// Fails if nothing more may be written.
+pub(super) fn check_room(folder: &Path) -> Result<()> {
     let disk =
         rustix::fs::statvfs(folder).map_err(|it| StandbyError::journal(folder)(it.into()))?;
     let reserve = RESERVE_BYTES.min(disk.f_blocks * disk.f_frsize / RESERVE_DIVISOR);
@@ -100,11 +36,6 @@ fn check_room(folder: &Path) -> Result<()> {
         true => Ok(()),
         false => Err(StandbyError::DiskFull(folder.parent().unwrap_or(folder).to_owned())),
     }
-}
-
-/// An id becomes part of a file's name.
-pub(super) fn is_id(id: &str) -> bool {
-    (1..=64).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 impl Journal {
@@ -160,18 +91,9 @@ impl Journal {
     ) -> Result<SharedTrack> {
         self.number += 1;
         let folder = self.folder.join(format!("{group}-{}", self.number));
-        let begun = fs::create_dir(&folder).and_then(|()| Track::segment(&folder, position, 0));
-        let (segment, file) = begun.map_err(StandbyError::journal(&self.folder))?;
-        Ok(self.adopt(Track {
-            folder,
-            segments: [segment].into(),
-            file,
-            sequence: 0,
-            whole_end: position.offset,
-            snapshot: None,
-            awaits_snapshot,
-            floor: position.offset,
-        }))
+        let mut track = Track::create(folder, position)?;
+        track.awaits_snapshot = awaits_snapshot;
+        Ok(self.adopt(track))
     }
 
     /// Takes the folders of the tracks that nobody uses any more.
@@ -181,207 +103,10 @@ impl Journal {
     }
 }
 
-impl Track {
-    fn segment(folder: &Path, at: &StreamPosition, sequence: u64) -> io::Result<(Segment, File)> {
-        let (id, start) = (at.replication_id.clone(), at.offset);
-        if !is_id(&id) {
-            return Err(io::Error::other("a replication id is invalid"));
-        }
-        let path = folder.join(format!("{start}-{sequence}-{id}.log"));
-        let file = File::create(&path)?;
-        Ok((Segment { id, start, len: 0, path, synced: None }, file))
-    }
-
-    /// Reads a folder, and cuts it at `end`. `None` if it lacks that position.
-    fn read(folder: &Path, end: &StreamPosition) -> io::Result<Option<Self>> {
-        let (mut segments, mut snapshot) = (BTreeMap::new(), None);
-        for entry in fs::read_dir(folder)? {
-            let (path, len) = entry.and_then(|it| Ok((it.path(), it.metadata()?.len())))?;
-            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            let parts: Vec<&str> = name.split(['-', '.']).collect();
-            let numbers = parts.first().zip(parts.get(1));
-            let numbers = numbers.and_then(|(a, b)| a.parse().ok().zip(b.parse::<u64>().ok()));
-            match (&parts[..], numbers) {
-                ([_, _, id, "log"], Some((start, sequence))) => {
-                    let (id, path) = ((*id).to_owned(), path.clone());
-                    segments.insert(sequence, Segment { id, start, len, path, synced: None });
-                }
-                ([_, _, "rdb"], Some((offset, format))) if offset <= end.offset => {
-                    snapshot = Some(Snapshot { offset, format: format as u16, path: path.clone() });
-                }
-                _ => fs::remove_file(&path)?,
-            }
-        }
-        let sequence = segments.keys().last().copied().unwrap_or(0);
-        let mut segments = Vec::from_iter(segments.into_values());
-        let has_end = |it: &Segment| {
-            it.id == end.replication_id && (it.start..=it.end()).contains(&end.offset)
-        };
-        let Some(last) = segments.iter().position(has_end) else { return Ok(None) };
-        segments.drain(last + 1..).try_for_each(|later| fs::remove_file(later.path))?;
-        // Deleted files may return after a power cut, with holes between them.
-        let hole = segments.windows(2).rposition(|pair| pair[0].end() != pair[1].start);
-        segments.drain(..hole.map_or(0, |at| at + 1));
-        let file = open_for_writing(&segments[segments.len() - 1].path)?;
-        let mut track = Self {
-            folder: folder.to_owned(),
-            snapshot: snapshot.filter(|it| it.offset >= segments[0].start),
-            segments: segments.into(),
-            file,
-            sequence,
-            whole_end: end.offset,
-            awaits_snapshot: false,
-            floor: end.offset,
-        };
-        track.cut(end.offset).map(|()| Some(track))
-    }
-
-    fn last(&self) -> &Segment {
-        self.segments.back().expect("a track has a segment")
-    }
-
-    /// The offset before its first byte.
-    pub(super) fn start(&self) -> u64 {
-        self.segments[0].start
-    }
-
-    /// The position after its last whole command.
-    pub(super) fn end(&self) -> StreamPosition {
-        StreamPosition { replication_id: self.last().id.clone(), offset: self.whole_end }
-    }
-
-    /// Whether the track leads to a position, or on from it. As in Redis, an id also stands for the
-    /// history before it.
-    pub(super) fn includes(&self, position: &StreamPosition) -> bool {
-        let last = self.segments.iter().rfind(|it| it.id == position.replication_id);
-        last.is_some_and(|it| {
-            (self.start()..=it.end().min(self.whole_end)).contains(&position.offset)
-        })
-    }
-
-    /// Drops the bytes after an offset.
-    fn cut(&mut self, offset: u64) -> io::Result<()> {
-        while self.segments.len() > 1 && self.last().start > offset {
-            self.segments.pop_back().into_iter().try_for_each(|it| fs::remove_file(it.path))?;
-        }
-        self.file = open_for_writing(&self.last().path)?;
-        if let Some(last) = self.segments.back_mut() {
-            last.len = offset - last.start;
-            last.synced = last.synced.map(|synced| synced.min(last.len));
-            self.file.set_len(last.len)?;
-        }
-        self.whole_end = offset;
-        Ok(())
-    }
-
-    fn add_segment(&mut self, at: &StreamPosition) -> io::Result<()> {
-        let (segment, file) = Self::segment(&self.folder, at, self.sequence + 1)?;
-        (self.file, self.sequence) = (file, self.sequence + 1);
-        self.segments.push_back(segment);
-        Ok(())
-    }
-
-    /// The lowest offset at which it may be cut. A snapshot may be ahead of the stream.
-    fn kept_end(&self) -> u64 {
-        self.floor.clamp(self.start(), self.whole_end)
-    }
-
-    /// Drops the bytes that no server may have.
-    pub(super) fn drop_unreleased(&mut self) -> Result<()> {
-        self.cut(self.kept_end()).map_err(StandbyError::journal(&self.folder))
-    }
-
-    /// Goes on after a position. Returns `false` if servers may have later bytes, or it lacks some.
-    pub(super) fn resume(&mut self, at: &StreamPosition) -> Result<bool> {
-        if !(self.kept_end()..=self.whole_end).contains(&at.offset) {
-            return Ok(false);
-        }
-        let resumed =
-            self.cut(at.offset).and_then(|()| match self.last().id == at.replication_id {
-                true => Ok(()),
-                false => self.add_segment(at),
-            });
-        resumed.map(|()| true).map_err(StandbyError::journal(&self.folder))
-    }
-
-    /// Adds the next bytes of the stream.
-    pub(super) fn append(&mut self, bytes: &[u8], ends_command: bool) -> Result<()> {
-        check_room(&self.folder)?;
-        let written = self.file.write_all_at(bytes, self.last().len);
-        written.map_err(StandbyError::journal(&self.folder))?;
-        self.segments.back_mut().into_iter().for_each(|last| last.len += bytes.len() as u64);
-        if ends_command {
-            self.whole_end = self.last().end();
-        }
-        match ends_command && self.last().len >= SEGMENT_BYTES {
-            true => self.add_segment(&self.end()).map_err(StandbyError::journal(&self.folder)),
-            false => Ok(()),
-        }
-    }
-
-    /// The file that has the byte after `offset`, and the range in it from there up to `end`.
-    pub(super) fn locate(&self, offset: u64, end: u64) -> Option<(PathBuf, std::ops::Range<u64>)> {
-        let found = self.segments.iter().rfind(|it| (it.start..it.end()).contains(&offset))?;
-        Some((found.path.clone(), offset - found.start..end.min(found.end()) - found.start))
-    }
-
-    /// The files and folders that have to be synced for all that it has now. They count as synced.
-    pub(super) fn take_unsynced(&mut self) -> Vec<PathBuf> {
-        let has_new_names = self.segments.iter().any(|it| it.synced.is_none());
-        let unsynced = self.segments.iter_mut().filter(|it| it.synced != Some(it.len));
-        let take = |it: &mut Segment| (it.synced = Some(it.len), it.path.clone()).1;
-        let folders = self.folder.ancestors().take(if has_new_names { 2 } else { 0 });
-        unsynced.map(take).chain(folders.map(Path::to_owned)).collect()
-    }
-
-    /// Takes the files that end before an offset, unless its snapshot needs them.
-    pub(super) fn take_before(&mut self, offset: u64) -> Vec<PathBuf> {
-        let offset = self.snapshot.as_ref().map_or(offset, |it| it.offset.min(offset));
-        let count = self.segments.iter().take_while(|it| it.end() < offset).count();
-        self.segments.drain(..count.min(self.segments.len() - 1)).map(|it| it.path).collect()
-    }
-
-    pub(super) fn begin_snapshot(&self) -> Result<PartialSnapshot> {
-        let file = File::create(self.folder.join(PARTIAL));
-        let file = file.map_err(StandbyError::journal(&self.folder))?;
-        Ok(PartialSnapshot { folder: self.folder.clone(), file, bytes: 0 })
-    }
-
-    pub(super) fn set_snapshot(&mut self, snapshot: Snapshot) {
-        self.floor = self.floor.max(snapshot.offset);
-        (self.snapshot, self.awaits_snapshot) = (Some(snapshot), false);
-    }
-}
-
-impl PartialSnapshot {
-    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<()> {
-        check_room(&self.folder)?;
-        self.bytes += bytes.len() as u64;
-        self.file.write_all(bytes).map_err(StandbyError::journal(&self.folder))
-    }
-
-    /// Puts it on the disk under its final name. That may take long.
-    pub(super) fn finish(self, offset: u64, format: u16) -> Result<Snapshot> {
-        let path = self.folder.join(format!("{offset}-{format}.rdb"));
-        let finished =
-            self.file.sync_data().and_then(|()| fs::rename(self.folder.join(PARTIAL), &path));
-        let finished = finished.and_then(|()| File::open(&self.folder)?.sync_all());
-        finished
-            .map(|()| Snapshot { offset, format, path })
-            .map_err(StandbyError::journal(&self.folder))
-    }
-}
-
-impl Drop for PartialSnapshot {
-    fn drop(&mut self) {
-        // A finished one has another name. What stays goes with its track.
-        let _ = fs::remove_file(self.folder.join(PARTIAL));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use codis_proto::standby::v1::demand::Start;
 
     fn at(id: &str, offset: u64) -> StreamPosition {
         StreamPosition { replication_id: id.to_owned(), offset }
@@ -426,6 +151,26 @@ mod tests {
             [("a", 9), ("a", 14), ("a", 15), ("b", 12), ("b", 17), ("b", 18), ("c", 14)];
         let included = positions.map(|(id, offset)| track.includes(&at(id, offset)));
         assert_eq!(included, [false, true, false, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_track_continues_another_at_its_last_byte_or_where_their_histories_part() {
+        let folder = tempfile::tempdir().expect("a folder can be made");
+        let track = written(folder.path());
+        let mut track = track.lock();
+        let from = |id, offset, floor, partial_bytes| {
+            let other = Start { position: Some(at(id, offset)), floor, partial_bytes };
+            track.continuation(&other).map(|it| (it.replication_id == "b").then_some(it.offset))
+        };
+        let continued = [from("b", 15, 0, 1), from("a", 12, 0, 1), from("a", 16, 14, 0)];
+        assert_eq!(continued.map(Option::flatten), [16, 12, 14].map(Some));
+        let refused = [("b", 18, 0), ("a", 9, 0), ("a", 16, 15), ("c", 12, 0)];
+        assert_eq!(refused.map(|(id, offset, floor)| from(id, offset, floor, 0)), [None; 4]);
+
+        assert_eq!(track.wanted().partial_bytes, 4);
+        assert!(track.resume(&at("b", 21)).expect("it has that byte"));
+        track.append(b"!", true).expect("it has room");
+        assert_eq!(text(&track), "0123xyzhalf!");
     }
 
     #[test]

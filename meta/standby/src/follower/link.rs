@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Demand;
-use codis_proto::standby::v1::demand::{self, Start, Want};
+use codis_proto::standby::v1::demand::{self, Received, Start, Want};
 use codis_proto::standby::v1::supply::{self, Begin, Heartbeat, OfGroup, SnapshotEnd, of_group};
 use codis_raft::node::unix_ms;
 use codis_service::backoff::Backoff;
@@ -19,10 +19,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-use super::journal::{PartialSnapshot, SharedTrack};
+use super::journal::check_room;
 use super::model::{Age, Mark, Model, servers_of};
 use super::{Session, blocking};
 use crate::peer::{self, Greeted};
+use crate::track::{PartialSnapshot, SharedTrack};
 use crate::{Result, StandbyError, capture};
 
 /// The link counts as cut after this long without a message. Heartbeats come every second.
@@ -45,14 +46,22 @@ const SILENT_SERVER_WAIT: Duration = Duration::from_secs(10);
 /// How many marks may wait for their writes.
 const MARKS_MAX: usize = 256;
 
+/// A new track, and its snapshot while that arrives. It outlasts a connection.
+struct PartialCopy {
+    /// 0 if the primary cannot continue it.
+    snapshot_id: u64,
+    track: SharedTrack,
+    snapshot: PartialSnapshot,
+}
+
 /// The state of the request for one group.
 struct Request {
     /// While the primary serves it: its serial, and the track of each start. A start without one
     /// is the position of a server.
     open: Option<(u64, Vec<Option<SharedTrack>>)>,
-    /// The track and the snapshot that are being written.
+    /// The track that is being written.
     track: Option<SharedTrack>,
-    snapshot: Option<PartialSnapshot>,
+    copy: Option<PartialCopy>,
     /// The primary has been asked whether it can go on from a server that is behind the journal.
     has_offered_server: bool,
     /// Since when no server can reach the released moment.
@@ -68,13 +77,26 @@ impl Request {
         Self {
             open: None,
             track: None,
-            snapshot: None,
+            copy: None,
             has_offered_server: false,
             lost_since: None,
             due: Instant::now(),
             pause: Backoff::new(PAUSE_MIN, PAUSE_MAX),
             snapshot_pause: Backoff::new(SNAPSHOT_PAUSE_MIN, SNAPSHOT_PAUSE_MAX),
             snapshot_due: Instant::now(),
+        }
+    }
+
+    fn received(&self, track: &SharedTrack) -> Received {
+        let copy = self.copy.as_ref().map(|copy| (copy.snapshot_id, copy.snapshot.bytes));
+        let (snapshot_id, snapshot_bytes) = copy.unwrap_or_default();
+        Received { writes: Some(track.lock().wanted()), snapshot_id, snapshot_bytes }
+    }
+
+    /// Snapshots load the primary's servers, so the next one waits.
+    fn give_up_copy(&mut self) {
+        if self.copy.take().is_some() {
+            self.snapshot_due = Instant::now() + self.snapshot_pause.delay();
         }
     }
 }
@@ -162,14 +184,23 @@ impl Link {
                     if heard.elapsed() > SILENCE_MAX {
                         return Err(peer::silent(&address));
                     }
-                    self.wants()?.into_iter().map(demand::What::Want).for_each(send);
+                    let mut wants = self.wants()?;
+                    // They get the primary's turns for snapshots.
+                    wants.sort_by_key(|want| want.copy.is_none());
+                    wants.into_iter().map(demand::What::Want).for_each(send);
                     if reported.is_none_or(|at: Instant| at.elapsed() >= REPORT_EVERY) {
-                        send(demand::What::Progress(self.session.progress()));
+                        send(demand::What::Progress(self.progress()));
                         reported = Some(Instant::now());
                     }
                 }
             }
         }
+    }
+
+    fn progress(&self) -> demand::Progress {
+        let of = |(group, it): (&u32, &Request)| Some((*group, it.received(it.track.as_ref()?)));
+        let received = self.requests.iter().filter_map(of).collect();
+        demand::Progress { received, ..self.session.progress() }
     }
 
     /// Forgets a connection. With `frees_disk`, all that is not released is given up too.
@@ -179,6 +210,7 @@ impl Link {
         for group in Vec::from_iter(self.requests.keys().copied()) {
             self.end(&mut model, group);
         }
+        self.requests.values_mut().filter(|_| frees_disk).for_each(Request::give_up_copy);
         for copy in model.groups.values_mut().filter(|_| frees_disk) {
             copy.drop_received();
             if let Some(Err(error)) = copy.received.as_ref().map(|it| it.lock().drop_unreleased()) {
@@ -193,9 +225,11 @@ impl Link {
     fn end(&mut self, model: &mut Model, group: u32) {
         let Some(request) = self.requests.get_mut(&group) else { return };
         let copy = model.groups.entry(group).or_default();
-        if request.snapshot.take().is_some() {
+        if let Some(PartialCopy { snapshot_id, .. }) = request.copy {
             copy.drop_received();
-            request.snapshot_due = Instant::now() + request.snapshot_pause.delay();
+            if snapshot_id == 0 {
+                request.give_up_copy();
+            }
         }
         (request.open, request.track, copy.copied_bytes) = (None, None, None);
     }
@@ -266,21 +300,22 @@ impl Link {
             },
         );
         let behind = behind.filter(|_| is_lost || !request.has_offered_server);
-        let mut starts = Vec::from_iter(behind.map(|it| (None, it.offset, it)));
+        let of_server =
+            |it: StreamPosition| Start { floor: it.offset, position: Some(it), partial_bytes: 0 };
+        let mut starts = Vec::from_iter(behind.map(|it| (None, of_server(it))));
         if let Some(track) = copy.and_then(|copy| copy.received.as_ref()).filter(|_| !is_lost) {
-            let own = track.lock();
-            starts.push((Some(Arc::clone(track)), own.floor, own.end()));
+            starts.push((Some(Arc::clone(track)), track.lock().wanted()));
         }
         // Each request may lead to a snapshot, unless the last one was put to use.
         if now < request.snapshot_due || starts.is_empty() && fed == 0 {
             return None;
         }
         self.serial += 1;
-        let tracks = starts.iter().map(|(track, ..)| track.clone()).collect();
+        let (tracks, starts) = starts.into_iter().unzip();
         (request.open, request.track) = (Some((self.serial, tracks)), None);
-        let start = |(_, floor, position)| Start { position: Some(position), floor };
-        let starts = starts.into_iter().map(start).collect();
-        Some(Want { group, serial: self.serial, starts, held: pairing::held(state, group) })
+        let copy = request.copy.as_ref().map(|copy| request.received(&copy.track));
+        let held = pairing::held(state, group);
+        Some(Want { group, serial: self.serial, starts, held, copy, acknowledges: true })
     }
 
     fn take(&mut self, what: supply::What) -> Result<()> {
@@ -342,6 +377,7 @@ impl Link {
             of_group::What::Begin(begin) => self.begin(group, begin)?,
             of_group::What::Writes(piece) => {
                 let bytes = capture::decompress(&piece.data)?;
+                check_room(&session.context.folder)?;
                 request
                     .track
                     .as_ref()
@@ -351,14 +387,14 @@ impl Link {
                 request.pause.reset();
             }
             of_group::What::Snapshot(piece) => {
-                let snapshot = request.snapshot.as_mut().ok_or_else(early)?;
+                let PartialCopy { snapshot, .. } = request.copy.as_mut().ok_or_else(early)?;
+                check_room(&session.context.folder)?;
                 snapshot.write(&capture::decompress(&piece.data)?)?;
                 session.model.lock().groups.entry(group).or_default().copied_bytes =
                     Some(snapshot.bytes);
             }
             of_group::What::SnapshotEnd(SnapshotEnd { offset, format }) => {
-                let (snapshot, track) =
-                    request.snapshot.take().zip(request.track.clone()).ok_or_else(early)?;
+                let PartialCopy { snapshot, track, .. } = request.copy.take().ok_or_else(early)?;
                 self.finishing.spawn(async move {
                     let format = u16::try_from(format).unwrap_or(u16::MAX);
                     let finished = blocking(move || snapshot.finish(offset, format)).await;
@@ -387,11 +423,16 @@ impl Link {
         Ok(())
     }
 
-    fn begin(&mut self, group: u32, Begin { position, start, master }: Begin) -> Result<()> {
+    fn begin(&mut self, group: u32, begin: Begin) -> Result<()> {
+        let Begin { position, start, master, snapshot_id } = begin;
         let Some(request) = self.requests.get_mut(&group) else { return Ok(()) };
         let position = position.ok_or(StandbyError::Protocol("no position"))?;
         let tracks = request.open.as_mut().map(|(_, tracks)| std::mem::take(tracks));
-        let chosen = start.map(|index| tracks?.into_iter().nth(index as usize));
+        request.copy.take_if(|copy| copy.snapshot_id != snapshot_id);
+        let chosen = match &request.copy {
+            Some(copy) => Some(Some(Some(Arc::clone(&copy.track)))),
+            None => start.map(|index| tracks?.into_iter().nth(index as usize)),
+        };
         let mut model = self.session.model.lock();
         let track = match chosen {
             Some(None) => return Err(StandbyError::Protocol("an unknown start")),
@@ -399,6 +440,7 @@ impl Link {
                 if !track.lock().resume(&position)? {
                     // A later moment has been released since the request.
                     request.open = None;
+                    request.give_up_copy();
                     return Ok(());
                 }
                 track
@@ -407,14 +449,16 @@ impl Link {
             None => {
                 tracing::info!("the primary sends a snapshot of group {group}");
                 let track = model.journal.begin(group, &position, true)?;
-                request.snapshot = Some(track.lock().begin_snapshot()?);
+                let snapshot = track.lock().begin_snapshot()?;
+                request.copy =
+                    Some(PartialCopy { snapshot_id, track: Arc::clone(&track), snapshot });
                 request.snapshot_due = Instant::now() + request.snapshot_pause.failed();
                 track
             }
         };
         let copy = model.groups.entry(group).or_default();
-        (copy.received, copy.copied_bytes) =
-            (Some(Arc::clone(&track)), start.is_none().then_some(0));
+        copy.received = Some(Arc::clone(&track));
+        copy.copied_bytes = request.copy.as_ref().map(|copy| copy.snapshot.bytes);
         copy.problem.clear();
         copy.master = master;
         (request.track, request.has_offered_server, request.lost_since) = (Some(track), true, None);

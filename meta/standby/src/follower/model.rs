@@ -12,8 +12,9 @@ use codis_state::pairing;
 use pb::StreamPosition;
 use tokio::time::Instant;
 
-use super::journal::{Journal, SharedTrack, Snapshot};
+use super::journal::Journal;
 use crate::error::Unfit;
+use crate::track::{SharedTrack, Snapshot};
 
 /// A server that has not answered for this long counts as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(2);

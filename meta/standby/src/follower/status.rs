@@ -124,6 +124,15 @@ impl Session {
             lag_bytes: status.lag_bytes,
             lag_ms: status.lag_ms,
             settings: Some(settings::of(&state)),
+            groups: state
+                .groups
+                .values()
+                .filter(|it| !it.servers.is_empty())
+                .map(|it| it.id)
+                .collect(),
+            spares: state.spares.values().filter(|it| !it.leaves && it.former.is_none()).count()
+                as u32,
+            received: Default::default(),
             problem: status.problems.into_iter().next().map_or(problem, |problem| problem.text),
         }
     }

@@ -12,10 +12,11 @@ use pb::pairing_change::{Serve, Step};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::journal::{SharedTrack, Snapshot};
+use super::journal::check_room;
 use super::model::{Model, servers_of};
 use super::{Session, blocking};
 use crate::capture::{self, SnapshotReader};
+use crate::track::{SharedTrack, Snapshot};
 use crate::{Result, StandbyError};
 
 /// The shortest and the longest time between two passes.
@@ -170,6 +171,7 @@ async fn copy_locally(session: Arc<Session>, group: u32, (source, track): (Strin
         let (mut reader, mut file) =
             (SnapshotReader::new(begun, &label), track.lock().begin_snapshot()?);
         while let Some(bytes) = reader.next().await? {
+            check_room(&session.context.folder)?;
             file.write(&bytes)?;
         }
         let format = reader.format();

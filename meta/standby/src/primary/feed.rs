@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use codis_backup::capture::{CUT_LEAD_MS, Cut, cut_after, snapshots_max, until_next_cut};
 use codis_proto::meta::v1 as pb;
+use codis_proto::standby::v1::demand::{Progress, Received};
 use codis_proto::standby::v1::supply::{Heartbeat, Mark, What};
 use codis_proto::standby::v1::{Demand, Supply, demand};
 use codis_raft::node::unix_ms;
@@ -18,13 +19,13 @@ use codis_state::{pairing, scripts};
 use futures_util::stream::poll_fn;
 use parking_lot::Mutex;
 use pb::pairing::Phase;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
-use super::{group, history};
+use super::{Source, group, history};
 use crate::context::Context;
 use crate::{Result, Standby, StandbyError};
 
@@ -42,12 +43,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// What a primary sends to its standby.
 pub type Supplies = Pin<Box<dyn Stream<Item = std::result::Result<Supply, Status>> + Send>>;
 
+/// The standby's request for a group.
+struct Request {
+    task: AbortHandle,
+    received: watch::Sender<Received>,
+}
+
 /// What the tasks of one stream share.
 pub(super) struct Feed {
     pub(super) context: Arc<Context>,
-    /// The cluster id of the standby.
-    pub(super) standby: u64,
-    pairing_id: u64,
+    pub(super) source: Source,
     /// The newest moment that it may have. A standby of release 0.5 names none in its requests.
     pub(super) moment: Mutex<Option<pb::Moment>>,
     began: Instant,
@@ -60,16 +65,6 @@ pub(super) struct Feed {
     pub(super) sent: Mutex<BTreeMap<u32, pb::StreamPosition>>,
     /// Why the last cut has failed; empty if it has not.
     problem: Mutex<String>,
-}
-
-/// Whether the product has writes for the standby of a pairing.
-fn is_source(state: &pb::State, standby: u64, pairing_id: u64) -> bool {
-    state.pairing.as_ref().is_some_and(|it| {
-        let is_primary = matches!(it.phase(), Phase::Primary | Phase::Yielding);
-        let has_yielded = it.phase() == Phase::Standby && it.hands_over;
-        let is_peer = it.peer.as_ref().is_some_and(|peer| peer.cluster == standby);
-        (is_primary || has_yielded) && is_peer && it.id == pairing_id
-    })
 }
 
 pub(super) fn moment_of(cut: &Cut) -> pb::Moment {
@@ -93,7 +88,9 @@ impl Standby {
         let (context, standby) = (Arc::clone(&self.context), cluster_of(&caller));
         context.read().await?;
         context.hear(&caller).await?;
-        if !is_source(&context.state(), standby, caller.pairing_id) {
+        let term = context.node.standing().borrow().term;
+        let source = Source { standby, pairing_id: caller.pairing_id, term };
+        if !source.holds(&context.state()) {
             return Err(StandbyError::NotPrimary);
         }
         let threads = context.threads()?;
@@ -103,8 +100,7 @@ impl Standby {
         let snapshot_turns = Semaphore::new(snapshots_max());
         let feed = Feed {
             context,
-            standby,
-            pairing_id: caller.pairing_id,
+            source,
             moment: caller.moment.into(),
             began: Instant::now(),
             control,
@@ -129,40 +125,53 @@ impl Feed {
         let mut number = 0;
         context.feeds.send_modify(|last| (*last, number) = (*last + 1, *last + 1));
         context.seen.lock().fed.feed = Some(number);
-        let (mut feeds, mut standing) = (context.feeds.subscribe(), context.node.standing());
-        let term = standing.borrow().term;
+        let mut feeds = context.feeds.subscribe();
         tracing::info!("the standby is connected");
         tokio::select! {
             () = self.take(demands) => {}
             _ = self.send_heartbeats() => {}
             _ = self.send_marks() => {}
             () = self.control.closed() => {}
-            _ = context.until(|state| !is_source(state, self.standby, self.pairing_id)) => {}
+            () = self.source.ended(context) => {}
             () = async { drop(feeds.wait_for(|last| *last != number).await) } => {}
-            () = async { drop(standing.wait_for(|it| !it.leads || it.term != term).await) } => {}
         }
         tracing::info!("the stream to the standby has ended");
         context.seen.lock().fed.feed.take_if(|open| *open == number);
     }
 
     async fn take(self: &Arc<Self>, mut demands: Streaming<Demand>) {
-        let (mut tasks, mut by_group) = (JoinSet::new(), BTreeMap::<u32, AbortHandle>::new());
+        let (mut tasks, mut requests) = (JoinSet::new(), BTreeMap::<u32, Request>::new());
         while let Ok(Some(demand)) = demands.message().await {
+            requests.retain(|_, request| !request.task.is_finished());
             match demand.what {
                 Some(demand::What::Want(want)) => {
-                    by_group.remove(&want.group).inspect(|task| task.abort());
-                    by_group.retain(|_, task| !task.is_finished());
-                    self.sent.lock().remove(&want.group);
-                    by_group.insert(want.group, tasks.spawn(group::send(Arc::clone(self), want)));
+                    let (group, received) = (want.group, watch::Sender::default());
+                    requests.remove(&group).inspect(|request| request.task.abort());
+                    self.sent.lock().remove(&group);
+                    let task = tasks.spawn(group::send(Arc::clone(self), want, received.clone()));
+                    requests.insert(group, Request { task, received });
                 }
-                // After a switchover, the caller is no standby any more.
-                Some(demand::What::Progress(_)) if pairing::is_standby(&self.context.state()) => {}
-                Some(demand::What::Progress(progress)) => {
-                    self.context.seen.lock().fed.progress = Some((progress, Instant::now()));
-                }
+                Some(demand::What::Progress(progress)) => self.take_progress(progress, &requests),
                 Some(demand::What::Hello(_)) | None => {}
             }
             while tasks.try_join_next().is_some() {}
+        }
+    }
+
+    fn take_progress(&self, mut progress: Progress, requests: &BTreeMap<u32, Request>) {
+        let context = &self.context;
+        if !progress.received.is_empty() && context.spool.is_tight() {
+            // The groups that the standby does not take must leave the room to the others.
+            let recordings = context.recordings.lock();
+            let unwanted = recordings.iter().filter(|(group, _)| !requests.contains_key(group));
+            unwanted.for_each(|(_, recording)| recording.stop());
+        }
+        for (group, received) in std::mem::take(&mut progress.received) {
+            requests.get(&group).map(|request| request.received.send_replace(received));
+        }
+        // After a switchover, the caller is no standby any more.
+        if !pairing::is_standby(&context.state()) {
+            context.seen.lock().fed.progress = Some((progress, Instant::now()));
         }
     }
 

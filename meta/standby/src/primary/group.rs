@@ -1,229 +1,272 @@
-//! Sends one group to the standby: its master's replication stream, and a snapshot if need be.
+//! Answers the standby's request for one group from a recording.
 
 use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use codis_backup::BackupError;
-use codis_backup::capture::{Begun, ServerConnection, View, continuation};
-use codis_client::{Follower, Socket, Timeouts};
-use codis_conventions::info::Position;
+use codis_backup::capture::ServerConnection;
+use codis_conventions::info::Replication;
 use codis_proto::meta::v1 as pb;
-use codis_proto::standby::v1::Capacity;
-use codis_proto::standby::v1::demand::{Held, Start, Want};
-use codis_proto::standby::v1::supply::{self, Begin, OfGroup, Piece, SnapshotEnd, of_group::What};
-use codis_replication::LinkEvent;
+use codis_proto::standby::v1::demand::{Held, Received, Start, Want};
+use codis_proto::standby::v1::supply::{self, Begin, OfGroup, Piece, of_group::What};
 use codis_state::pairing;
-use tokio::time::{Instant, timeout};
+use pb::StreamPosition;
+use tokio::sync::{SemaphorePermit, watch};
 
 use super::feed::Feed;
 use super::history;
-use crate::capture::{self, PIECE_BYTES_MAX, SnapshotReader};
+use super::recording::{self, Contents, Recording, backlog_continuation, master_of};
+use crate::capture;
 use crate::follower::Inspected;
 use crate::{Result, StandbyError};
 
-/// For how long a master may have to keep writes for a link that is behind. That costs it memory.
-const DELAY_MAX: Duration = Duration::from_secs(8);
-
-/// For how long writes are gathered for one message.
-const GATHER_MAX: Duration = Duration::from_millis(25);
-
 struct Sender<'a> {
     feed: &'a Feed,
-    group: u32,
-    serial: u64,
+    want: Want,
+    state: Arc<pb::State>,
     /// What the standby has; `None` before its first copy.
     held: Option<Held>,
-    /// What the master can load. The standby warns if its own servers can load less.
-    master: Option<Capacity>,
+    /// What it has received since. For release 0.5, that is all that was sent.
+    received: watch::Sender<Received>,
 }
 
-fn master_of(state: &pb::State, group: u32) -> Option<(&str, &str)> {
-    let master = state.groups.get(&group)?.servers.first()?;
-    Some((&master.address, &master.run_id))
+/// Where a recording is sent from.
+struct Chosen<'a> {
+    recording: Arc<Recording>,
+    position: StreamPosition,
+    /// The index of the start that it continues.
+    start: Option<u32>,
+    /// The id of its snapshot, and how much of that the standby has.
+    snapshot: Option<(u64, u64)>,
+    /// Few snapshots are in the spool at a time.
+    turn: Option<SemaphorePermit<'a>>,
 }
 
 /// Serves a request until it fails, and then tells the standby why.
-pub(super) async fn send(feed: Arc<Feed>, Want { group, serial, starts, held }: Want) {
-    let state = feed.context.state();
+pub(super) async fn send(feed: Arc<Feed>, want: Want, received: watch::Sender<Received>) {
+    let (state, group) = (feed.context.state(), want.group);
+    let held = want.held.clone();
     let held = held.or_else(|| Some(history::held_at(&state, group, feed.moment.lock().clone()?)));
-    let mut sender = Sender { feed: &feed, group, serial, held, master: None };
+    let sender = Sender { feed: &feed, want, state: Arc::clone(&state), held, received };
     let replaced = feed.context.until(|now| master_of(now, group) != master_of(&state, group));
     let error = tokio::select! {
-        Err(error) = sender.send(&state, &starts) => error,
+        Err(error) = sender.send() => error,
         _ = replaced => StandbyError::NewMaster(group),
     };
     feed.sent.lock().remove(&group);
     let _ = feed.writes.send(sender.message(What::Failure(error.to_string()))).await;
 }
 
-impl Sender<'_> {
+fn compressed(piece: Piece) -> Piece {
+    Piece { data: capture::compress(&piece.data), ..piece }
+}
+
+impl<'a> Sender<'a> {
     fn message(&self, what: What) -> supply::What {
-        supply::What::OfGroup(OfGroup { group: self.group, serial: self.serial, what: Some(what) })
+        let Want { group, serial, .. } = self.want;
+        supply::What::OfGroup(OfGroup { group, serial, what: Some(what) })
     }
 
-    fn replicas(&self, state: &pb::State) -> Vec<String> {
-        let servers = state.groups.get(&self.group).map_or(&[][..], |group| &group.servers);
-        servers.iter().skip(1).map(|server| server.address.clone()).collect()
+    /// The master, if the standby may have its history.
+    async fn connect(&self) -> Result<(ServerConnection, Replication)> {
+        let (context, group) = (&self.feed.context, self.want.group);
+        let (master, info) = recording::connect(context, &self.state, group).await?;
+        if let Some(held) = self.held.as_ref().filter(|_| !pairing::is_standby(&self.state)) {
+            history::check(&*context.read().await?, group, &info, held)?;
+        }
+        Ok((master, info))
     }
 
-    /// The master, if the standby may have its history. After the primary has yielded, that is a
-    /// replica whose offset stands still.
-    async fn connect(&self, state: &pb::State) -> Result<ServerConnection> {
-        let (context, mut view) = (&self.feed.context, View::of(state));
-        let record = state.groups.get(&self.group).and_then(|group| group.servers.first());
-        if let Some(frozen) = record.filter(|_| pairing::is_standby(state)) {
-            return Ok(ServerConnection::connect(&*context.product, &frozen.address).await?);
-        }
-        // The leader lists the loss of a restarted master before it admits it.
-        if record.is_some_and(|master| master.restarted) {
-            view.guard(self.group);
-        }
-        let mut master = ServerConnection::master(&*context.product, &view, self.group).await?;
-        let (.., info) = master.stream().await?;
-        if let Some(held) = &self.held {
-            history::check(&*context.read().await?, self.group, &info, held)?;
-        }
-        Ok(master)
-    }
-
-    async fn send(&mut self, state: &pb::State, starts: &[Start]) -> Result<Infallible> {
-        let product = &*self.feed.context.product;
-        let mut master = self.connect(state).await?;
+    async fn send(&self) -> Result<Infallible> {
+        let turn =
+            self.want.copy.as_ref().and_then(|_| self.feed.snapshot_turns.try_acquire().ok());
+        let master = self.connect().await?;
         // A master that refuses CONFIG can still be followed.
-        let inspected = Inspected::at(&self.feed.context, &master.address).await;
-        self.master = inspected.ok().map(|it| it.capacity());
-        let (sockets, info) = (master.for_follower(product).await?, master.replication().await?);
-        let continued = (0..).zip(starts).find_map(|(index, start)| {
-            let pb::StreamPosition { replication_id: id, offset } = start.position.as_ref()?;
-            let from = continuation(Position { id, offset: *offset }, start.floor, &info)?;
-            Some((index, (id.clone(), from)))
-        });
-        let Some((index, position)) = continued else {
-            drop(sockets);
-            return self.send_anew(state).await;
-        };
-        let follower = self.begin(&master, sockets, position, Some(index)).await?;
-        self.note_sent(follower.link.id(), follower.link.offset());
-        self.pump(&master.address, follower).await
-    }
-
-    async fn begin(
-        &self,
-        master: &ServerConnection,
-        sockets: [Socket; 2],
-        (id, offset): (String, u64),
-        start: Option<u32>,
-    ) -> Result<Follower<Socket>> {
-        let follower = Follower::resume(sockets, (id, offset), Timeouts::default()).await;
-        let follower = follower.map_err(|error| master.failed(error))?;
-        let position =
-            Some(pb::StreamPosition { replication_id: follower.link.id().into(), offset });
-        let begin = Begin { position, start, master: self.master.clone() };
+        let inspected = Inspected::at(&self.feed.context, &master.0.address).await;
+        let capacity = inspected.ok().map(|it| it.capacity());
+        let Chosen { recording, position, start, snapshot, turn } =
+            self.choose(master, turn).await?;
+        let snapshot_id = snapshot.map_or(0, |(id, _)| id);
+        let begin =
+            Begin { position: Some(position.clone()), start, master: capacity, snapshot_id };
         let _ = self.feed.writes.send(self.message(What::Begin(begin))).await;
-        Ok(follower)
-    }
-
-    fn note_sent(&self, id: &str, offset: u64) {
-        let position = pb::StreamPosition { replication_id: id.to_owned(), offset };
-        self.feed.sent.lock().insert(self.group, position);
-    }
-
-    /// Sends the stream from now on, and a snapshot beside it.
-    async fn send_anew(&self, state: &pb::State) -> Result<Infallible> {
-        let product = &*self.feed.context.product;
-        let turn = self.feed.snapshot_turns.acquire().await;
-        let mut master = self.connect(state).await?;
-        let (sockets, info) = (master.for_follower(product).await?, master.replication().await?);
-        let now = info.position().filter(|_| info.has_backlog == Some(true));
-        // A master keeps its writes for replicas only after one has asked for a snapshot.
-        let (early, (id, offset)) = match now {
-            Some(now) => (None, (now.id.to_owned(), now.offset)),
-            None => {
-                let begun = Begun::at(product, &mut master).await?;
-                let position = (begun.id.clone(), begun.offset);
-                (Some(begun), position)
-            }
-        };
-        let follower = self.begin(&master, sockets, (id.clone(), offset), None).await?;
-        let (address, replicas) = (master.address.clone(), self.replicas(state));
-        let snapshot = async {
-            let begun = match early {
-                Some(begun) => begun,
-                None => Begun::including(product, (&mut master, &replicas), (&id, offset)).await?,
+        let copy = async {
+            let offset = match snapshot {
+                Some(snapshot) => self.send_snapshot(&recording, snapshot).await?,
+                None => position.offset,
             };
-            let label = capture::label(self.feed.standby, self.group);
-            self.send_snapshot(SnapshotReader::new(begun, &label)).await
+            drop(turn);
+            let position = StreamPosition { offset, ..position.clone() };
+            self.feed.sent.lock().insert(self.want.group, position);
+            std::future::pending().await
         };
-        let mut pump = pin!(self.pump(&address, follower));
-        let included = tokio::select! {
-            included = snapshot => included?,
-            failed = &mut pump => return failed,
+        let trim = async {
+            let mut received = self.received.subscribe();
+            while received.changed().await.is_ok() {
+                recording.acknowledge(&received.borrow_and_update());
+            }
+            std::future::pending().await
         };
-        self.note_sent(&id, included);
+        let writes = Some(Start { position: Some(position.clone()), ..Start::default() });
+        self.assume(|received| *received = Received { writes, snapshot_id, snapshot_bytes: 0 });
+        tokio::select! {
+            biased;
+            failed = copy => failed,
+            failed = self.send_writes(&recording, &position) => failed,
+            never = trim => never,
+        }
+    }
+
+    /// Takes the first of these that has what the standby lacks: the spool, the master's backlog,
+    /// and a new snapshot.
+    async fn choose(
+        &self,
+        master: (ServerConnection, Replication),
+        turn: Option<SemaphorePermit<'a>>,
+    ) -> Result<Chosen<'a>> {
+        let (Feed { context, source, .. }, group) = (self.feed, self.want.group);
+        let known = Recording::of(context, *source, group);
+        let spooled = |start: &Start, has_rest: &dyn Fn(&Contents) -> bool| {
+            let recording = known.clone()?;
+            let contents = recording.contents.lock();
+            let position =
+                contents.writes.track.continuation(start).filter(|_| has_rest(&contents))?;
+            drop(contents);
+            // No other history has been checked.
+            let ids = [master.1.id.as_ref(), start.position.as_ref().map(|it| &it.replication_id)];
+            let is_checked = ids.contains(&Some(&position.replication_id));
+            is_checked.then_some(Chosen {
+                recording,
+                position,
+                start: None,
+                snapshot: None,
+                turn: None,
+            })
+        };
+        if let Some(Received { writes: Some(start), snapshot_id, snapshot_bytes }) = &self.want.copy
+        {
+            let has_rest = |contents: &Contents| {
+                let mut snapshot = contents.snapshot.iter().filter(|it| it.id == *snapshot_id);
+                snapshot.any(|it| it.queue.track.start() <= *snapshot_bytes)
+            };
+            if let Some(chosen) = spooled(start, &has_rest) {
+                return Ok(Chosen {
+                    snapshot: Some((*snapshot_id, *snapshot_bytes)),
+                    turn,
+                    ..chosen
+                });
+            }
+        }
         drop(turn);
-        pump.await
+        let begin =
+            |master, after| Recording::begin((context, *source, group), &self.state, master, after);
+        for (index, start) in (0..).zip(&self.want.starts) {
+            let is_read = |contents: &Contents| contents.snapshot.iter().all(|it| it.end.is_some());
+            if let Some(chosen) = spooled(start, &is_read) {
+                return Ok(Chosen { start: Some(index), ..chosen });
+            } else if let Some(position) = backlog_continuation(start, &master.1) {
+                let recording = begin(master, Some(position.clone())).await?;
+                return Ok(Chosen {
+                    recording,
+                    position,
+                    start: Some(index),
+                    snapshot: None,
+                    turn: None,
+                });
+            }
+        }
+        drop(master);
+        known.into_iter().for_each(|useless| useless.stop());
+        let turn = self.feed.snapshot_turns.acquire().await.ok();
+        let recording = begin(self.connect().await?, None).await?;
+        let (position, snapshot) = {
+            let Contents { writes, snapshot, .. } = &*recording.contents.lock();
+            let position = StreamPosition { offset: writes.track.start(), ..writes.track.end() };
+            (position, snapshot.as_ref().ok_or(StandbyError::NotSpooled(group))?.id)
+        };
+        Ok(Chosen { recording, position, start: None, snapshot: Some((snapshot, 0)), turn })
+    }
+
+    /// Stands in for a standby that does not say what it has received.
+    fn assume(&self, change: impl FnOnce(&mut Received)) {
+        if !self.want.acknowledges {
+            self.received.send_modify(change);
+        }
+    }
+
+    /// Waits for the next thing that `take` finds in a recording.
+    async fn next<T>(
+        &self,
+        recording: &Recording,
+        take: impl Fn(&Contents) -> Result<Option<T>>,
+    ) -> Result<T> {
+        let mut grown = recording.grown.subscribe();
+        loop {
+            if let Some(next) = take(&recording.contents.lock())? {
+                return Ok(next);
+            }
+            // The recording holds the sender.
+            let _ = grown.changed().await;
+        }
     }
 
     /// Returns the offset that the snapshot includes.
-    async fn send_snapshot(&self, mut reader: SnapshotReader) -> Result<u64> {
-        let (address, group) = (&reader.begun.address, self.group);
-        tracing::info!("{address} makes a snapshot of group {group} for the standby");
-        while let Some(bytes) = reader.next().await? {
-            for piece in bytes.chunks(PIECE_BYTES_MAX) {
-                let piece = Piece { data: capture::compress(piece), is_partial: false };
-                let _ = self.feed.snapshots.send(self.message(What::Snapshot(piece))).await;
+    async fn send_snapshot(
+        &self,
+        recording: &Recording,
+        (id, mut sent): (u64, u64),
+    ) -> Result<u64> {
+        loop {
+            let take = |Contents { snapshot, trouble, .. }: &Contents| {
+                let gone = || {
+                    trouble.clone().map_or(StandbyError::NotSpooled(self.want.group), |it| {
+                        BackupError::from(it).into()
+                    })
+                };
+                let snapshot = snapshot.as_ref().filter(|it| it.id == id).ok_or_else(gone)?;
+                Ok(snapshot.queue.read(sent)?.map(Ok).or(snapshot.end.map(Err)))
+            };
+            match self.next(recording, take).await? {
+                Ok(piece) => {
+                    sent += piece.data.len() as u64;
+                    let piece = What::Snapshot(compressed(Piece { is_partial: false, ..piece }));
+                    let _ = self.feed.snapshots.send(self.message(piece)).await;
+                    self.assume(|received| received.snapshot_bytes = sent);
+                }
+                Err(end) => {
+                    let _ = self.feed.snapshots.send(self.message(What::SnapshotEnd(end))).await;
+                    self.assume(|received| received.snapshot_id = 0);
+                    return Ok(end.offset);
+                }
             }
         }
-        let (offset, format) = (reader.begun.offset, reader.format().into());
-        drop(reader);
-        let end = self.message(What::SnapshotEnd(SnapshotEnd { offset, format }));
-        let _ = self.feed.snapshots.send(end).await;
-        Ok(offset)
     }
 
-    async fn pump(&self, address: &str, mut follower: Follower<Socket>) -> Result<Infallible> {
-        let failed = |why: &dyn ToString| BackupError::Server {
-            address: address.into(),
-            why: why.to_string(),
-        };
-        let label = capture::label(self.feed.standby, self.group);
-        let mut offset = follower.link.offset();
-        // The time spent waiting for the link, less the time since then that had room.
-        let mut delay = Duration::ZERO;
+    async fn send_writes(
+        &self,
+        recording: &Recording,
+        after: &StreamPosition,
+    ) -> Result<Infallible> {
+        let (group, mut end) = (self.want.group, after.clone());
         loop {
-            let (began, mut bytes) = (Instant::now(), Vec::new());
-            let mut until = None;
-            while bytes.len() < PIECE_BYTES_MAX / 2 && until.is_none_or(|it| Instant::now() < it) {
-                let wait = until.map_or(Duration::MAX, |until: Instant| until - Instant::now());
-                follower.fill(wait).await.map_err(|error| failed(&error))?;
-                while let Some(event) = follower.link.next().map_err(|error| failed(&error))? {
-                    let LinkEvent::Command(command) = event else { continue };
-                    if !command.is_whole() {
-                        return Err(failed(&"a write has an argument of more than 512 MB").into());
-                    }
-                    let len = command.offset - std::mem::replace(&mut offset, command.offset);
-                    capture::pass_on(&command, len as usize, &label, &mut bytes);
+            let take = |Contents { writes, trouble, .. }: &Contents| {
+                if writes.track.end().replication_id != end.replication_id {
+                    return Err(StandbyError::NewMaster(group));
                 }
-                until = until.or((!bytes.is_empty()).then(|| Instant::now() + GATHER_MAX));
+                match (writes.read(end.offset)?, trouble) {
+                    (None, Some(trouble)) => Err(BackupError::from(trouble.clone()).into()),
+                    (piece, _) => Ok(piece),
+                }
+            };
+            let piece = self.next(recording, take).await?;
+            end.offset += piece.data.len() as u64;
+            let is_partial = piece.is_partial;
+            let _ = self.feed.writes.send(self.message(What::Writes(compressed(piece)))).await;
+            if let Some(sent) = self.feed.sent.lock().get_mut(&group).filter(|_| !is_partial) {
+                sent.offset = sent.offset.max(end.offset);
             }
-            delay = delay.saturating_sub(began.elapsed());
-            let pieces = bytes.chunks(PIECE_BYTES_MAX);
-            for (left, piece) in (0..pieces.len()).rev().zip(pieces) {
-                let piece = Piece { data: capture::compress(piece), is_partial: left > 0 };
-                let sent = self.feed.writes.send(self.message(What::Writes(piece)));
-                let (began, limit) = (Instant::now(), DELAY_MAX.saturating_sub(delay));
-                let sent = follower.alive_during(timeout(limit, sent)).await;
-                sent.map_err(|it| failed(&it))?
-                    .map_err(|_| StandbyError::SlowLink(self.group))?
-                    .ok();
-                // A large command would never pass if all its pieces counted.
-                delay += if left == 0 { began.elapsed() } else { Duration::ZERO };
-            }
-            if let Some(sent) = self.feed.sent.lock().get_mut(&self.group) {
-                sent.offset = sent.offset.max(offset);
-            }
+            let start = Start { position: Some(end.clone()), floor: end.offset, partial_bytes: 0 };
+            self.assume(|received| received.writes = Some(start));
         }
     }
 }

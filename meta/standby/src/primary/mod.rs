@@ -1,17 +1,21 @@
 //! The work of a primary's leader.
 //!
-//! It keeps nothing for its standby. Each request says where the standby is, and the masters'
-//! backlogs have the rest. So any leader can go on, and a standby that is gone costs nothing.
+//! It stores nothing about its standby. Each request says where the standby is, and the spool or
+//! the masters' backlogs have the rest. So any leader can go on.
 //!
-//! - `feed` serves one stream to the standby, and `group` sends one group on it.
+//! - A `recording` reads one group into the `spool`.
+//! - `feed` serves one stream to the standby, and `group` sends one recording on it.
 //! - `history` keeps a group that has lost writes from taking them from the standby.
 //! - `switchover` stops the writes when the standby asks for that.
 
 mod feed;
 mod group;
 mod history;
+mod recording;
+mod spool;
 mod switchover;
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +34,8 @@ use crate::follower::Inspected;
 use crate::peer::Greeted;
 use crate::{Result, Standby, StandbyError, peer};
 pub use feed::Supplies;
+pub(crate) use recording::Recording;
+pub(crate) use spool::Spool;
 
 /// How often a primary calls a peer that does not follow it.
 const GREET_EVERY: Duration = Duration::from_secs(1);
@@ -44,6 +50,40 @@ pub(crate) struct Fed {
     pub(crate) feed: Option<u64>,
     /// The standby's last report, and when it came.
     pub(crate) progress: Option<(Progress, tokio::time::Instant)>,
+}
+
+/// A term of this member as the source of one standby.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Source {
+    /// The cluster id of the standby.
+    standby: u64,
+    pairing_id: u64,
+    term: u64,
+}
+
+impl Source {
+    /// Whether the product has writes for that standby.
+    fn holds(self, state: &pb::State) -> bool {
+        state.pairing.as_ref().is_some_and(|it| {
+            let is_primary = matches!(it.phase(), Phase::Primary | Phase::Yielding);
+            let has_yielded = it.phase() == Phase::Standby && it.hands_over;
+            let is_peer = it.peer.as_ref().is_some_and(|peer| peer.cluster == self.standby);
+            (is_primary || has_yielded) && is_peer && it.id == self.pairing_id
+        })
+    }
+
+    async fn ended(self, context: &Context) {
+        let mut standing = context.node.standing();
+        tokio::select! {
+            _ = context.until(|state| !self.holds(state)) => {}
+            () = async { drop(standing.wait_for(|it| !it.leads || it.term != self.term).await) } => {}
+        }
+    }
+}
+
+/// It is never 0.
+fn random_id() -> u64 {
+    RandomState::new().hash_one(0).max(1)
 }
 
 /// Runs while the member leads a product that is no standby.

@@ -167,11 +167,14 @@ fn a_standby_needs_no_snapshot_after_failovers_and_new_leaders_at_both_sites() {
 #[test]
 #[ignore = "runs in make test-full"]
 fn a_standby_keeps_its_last_moment_until_it_has_copied_again() {
-    let sites = Sites::following([1, 1]);
-    let Sites { west, east, .. } = &sites;
-    let bank = Bank::open(west);
-    catch_up(east);
+    let mut sites = Sites::following([1, 1]);
+    let bank = Bank::open(&sites.west);
+    catch_up(&sites.east);
     sites.cut(true);
+    // Its next process has no spool.
+    sites.west.group.members[0].kill();
+    sites.west.group.members[0].restart();
+    let Sites { west, east, .. } = &sites;
     for bed in [west, east] {
         eventually("it reports the cut", || {
             has_problem(bed, "StandbyDisconnected") || has_problem(bed, "StandbyLags")

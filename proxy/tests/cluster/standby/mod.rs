@@ -2,6 +2,7 @@
 
 mod clients;
 mod following;
+mod link;
 mod machines;
 mod restarts;
 mod roles;

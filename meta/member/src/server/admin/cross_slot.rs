@@ -164,14 +164,15 @@ pub(super) async fn check_moves(
     request: Request<api::MigrateSlotsRequest>,
 ) -> Result<api::MovesChecked, Status> {
     let (_, change) = request.into_inner().take_apart();
-    let poll = serving.servers.polled();
+    let (poll, standby) = (serving.servers.polled(), serving.standby.clone());
     let read = serving.node.read(move |state| {
         let (data, after) = (state.data(), state.after(&change)?);
         let facts = |address: &str| poll.get(address).map(|polled| &polled.last);
         let lessened = survival::lessened((data, &after), &facts, &Machines::polled(&poll));
         let modules = indexes::module_notes(&indexes::moved(data, &after), &poll);
         let clocks = crate::server::clocks::of_plan(&after, facts);
-        let risks: Vec<_> = lessened.into_iter().chain(modules).chain(clocks).collect();
+        let mut risks: Vec<_> = lessened.into_iter().chain(modules).chain(clocks).collect();
+        risks.extend(standby.notes_on((data, &after), true));
         Ok::<_, Refusal>((
             data.clone(),
             groups_after_moves(&after),

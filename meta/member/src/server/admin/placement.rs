@@ -68,6 +68,7 @@ pub(super) async fn check(
     let unchecked =
         cross_slot::unchecked_code(serving, &data).filter(|_| !moves.sources().is_empty());
     let notes = added.iter().filter_map(|rule| shadow_note(&rules, rule)).chain(unchecked);
+    let notes = notes.chain(serving.standby.notes_on((&data, &data), !moves.sources().is_empty()));
     Ok(moves.forecast(serving).await.added_to(api::MovesChecked::default().with_notes(notes)))
 }
 

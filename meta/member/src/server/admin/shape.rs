@@ -243,6 +243,9 @@ async fn check_memory(
 ) {
     let by_rules = |after| Moves::by_rules((data, after), &goal.placement.as_ref()?.rules);
     let whole = by_rules(after).unwrap_or_else(|| Moves::between(data, after));
+    for note in serving.standby.notes_on((data, after), !whole.sources().is_empty()) {
+        plan.note(note);
+    }
     let Forecast { mut verdicts, memory, mut must_fit } = whole.forecast(serving).await;
     // The rules change before slots move.
     if let Some(first) = by_rules(data).filter(|_| after.slots != data.slots) {
