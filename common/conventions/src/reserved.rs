@@ -72,6 +72,35 @@ pub const KEPT_KEYS: [&str; 7] =
 pub const RESERVED_KEYS: [&str; 9] =
     [FENCE_KEY, ORDER_KEY, TICK_KEY, ACKS_KEY, MOVER_KEY, SWEPT_KEY, WAIT_KEY, COPY_KEY, MARK_KEY];
 
+/// Names the standby and the group whose copy a server's data is. The value of [`WAIT_KEY`] begins
+/// with it there, and so does `masterauth`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StandbyLabel {
+    /// The cluster id of the standby.
+    pub cluster: u64,
+    /// The group.
+    pub group: u32,
+}
+
+impl StandbyLabel {
+    /// The one that a text begins with, and the rest of that.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<(Self, &str)> {
+        let (cluster, rest) = text.strip_prefix("standby:")?.split_once(':')?;
+        let (group, rest) = rest.split_once(':')?;
+        Some((
+            Self { cluster: u64::from_str_radix(cluster, 16).ok()?, group: group.parse().ok()? },
+            rest,
+        ))
+    }
+}
+
+impl std::fmt::Display for StandbyLabel {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "standby:{:016x}:{}:", self.cluster, self.group)
+    }
+}
+
 /// Whether a key is reserved.
 #[inline]
 #[must_use]

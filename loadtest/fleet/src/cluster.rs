@@ -34,7 +34,7 @@ pub(crate) struct Cluster {
     /// The groups in which the operator has given up a server's data since the last check.
     pub(crate) discarded: Mutex<Vec<u64>>,
     pub(crate) network: Rc<Network>,
-    pub(crate) names: NameServer,
+    pub(crate) names: Rc<Mutex<NameServer>>,
 }
 
 /// Adds a line to the history, with the time of day in UTC as in the programs' logs.
@@ -67,7 +67,22 @@ impl Cluster {
         setup: &Setup,
         installed: &Installed,
         programs: &Path,
+        site: (Rc<Network>, &Path),
+    ) -> Checked<Self> {
+        Self::start_with(setup, (installed, programs), site, Rc::new(NameServer::start().into()))
+    }
+
+    /// Starts another product in the same network.
+    pub(crate) fn start_beside(&self, setup: &Setup, programs: &Path) -> Checked<Self> {
+        let site = (Rc::clone(&self.network), &*self.folder);
+        Self::start_with(setup, (&self.installed, programs), site, Rc::clone(&self.names))
+    }
+
+    fn start_with(
+        setup: &Setup,
+        (installed, programs): (&Installed, &Path),
         (network, folder): (Rc<Network>, &Path),
+        names: Rc<Mutex<NameServer>>,
     ) -> Checked<Self> {
         let site = |program: &str, host: Arc<Host>| {
             let name = format!("{program}-{}", host.ip());
@@ -93,7 +108,7 @@ impl Cluster {
             folder: folder.to_owned(),
             discarded: Mutex::default(),
             network,
-            names: NameServer::start(),
+            names,
         };
         for (gid, releases) in (1..).zip(&setup.groups) {
             let master = cluster.start_server(gid, releases[0]).replace(':', " ");
@@ -136,7 +151,7 @@ impl Cluster {
     }
 
     fn launch(&mut self, mut server: Server) -> String {
-        self.names.set(server.name.clone().zip(Some(server.host.ip())));
+        self.names.lock().set(server.name.clone().zip(Some(server.host.ip())));
         server.start();
         let address = server.address();
         say(&format!("{address} is {}, for group {}", server.release, server.gid));

@@ -19,6 +19,8 @@ pub(crate) struct Plan {
     /// Seeds the choices of a continuous backup, if there is one.
     pub(crate) backups: Option<u64>,
     pub(crate) changes_password: bool,
+    /// A standby follows the product, and takes over at the end.
+    pub(crate) has_standby: bool,
     /// After the import. Empty unless the servers have host names.
     pub(crate) name_faults: Vec<NameFault>,
 }
@@ -314,9 +316,17 @@ impl Operation {
 }
 
 /// The plan of a seed. An installed release takes the place of each missing one.
-pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
+pub(crate) fn plan(seed: u64, installed: &[Release], wants_standby: bool) -> Plan {
     let rng = &mut Rng::with_seed(seed);
     let mut setup = setup(rng);
+    // A standby needs CONFIG, and a switchover the same release at both sites.
+    let recent = Vec::from_iter(installed.iter().copied().filter(|it| *it >= Release::Redis70));
+    let of_standby = Rng::with_seed(seed).choice(recent).filter(|_| wants_standby);
+    if let Some(release) = of_standby {
+        setup.config_renamed = false;
+        setup.groups.iter_mut().for_each(|group| group.fill(release));
+    }
+    let has_standby = of_standby.is_some();
     for group in &mut setup.groups {
         if !group.iter().all(|release| installed.contains(release)) {
             group.fill(installed[0]);
@@ -347,13 +357,24 @@ pub(crate) fn plan(seed: u64, installed: &[Release]) -> Plan {
     let rounds = changes.filter(|_| can_reshape).map(|it| round(rng, &setup, it)).collect();
     // No write may fail for another reason.
     let is_calm = !setup.may_run_out_of_memory() && setup.replica_megabits.is_none();
-    let changes_password = setup.password && is_calm && !setup.config_renamed;
+    let changes_password = setup.password && is_calm && !setup.config_renamed && !has_standby;
     let name_faults = name_faults(&mut Rng::with_seed(seed.rotate_left(32) ^ 1), &mut setup);
     let persists = u32::from(setup.persistence != Persistence::None);
     let pressures =
         [(1, Pressure::Stall), (1, Pressure::SlowPipeline), (2 * persists, Pressure::FullDisk)];
     let pressure = Some(weighted(&mut Rng::with_seed(seed.rotate_left(32) ^ 2), &pressures));
-    Plan { seed, setup, episodes, pressure, rounds, import, backups, changes_password, name_faults }
+    Plan {
+        seed,
+        setup,
+        episodes,
+        pressure,
+        rounds,
+        import,
+        backups,
+        changes_password,
+        has_standby,
+        name_faults,
+    }
 }
 
 fn regions(rng: &mut Rng) -> Option<Regions> {
@@ -579,7 +600,7 @@ fn with_transition(rng: &mut Rng, setup: &Setup, episode: Episode) -> Episode {
     }
 }
 
-fn fault(rng: &mut Rng, setup: &Setup) -> Fault {
+pub(crate) fn fault(rng: &mut Rng, setup: &Setup) -> Fault {
     use Victim::{Leader, Master, Proxy, Replica};
     let victim = weighted(rng, &[(12, Master), (3, Replica), (2, Leader), (1, Proxy)]);
     let disk = if rng.bool() { Disk::Kept } else { Disk::Lost };
@@ -606,6 +627,9 @@ impl fmt::Display for Plan {
             let when =
                 if crate::backups::begins_early(choices) { "from the start" } else { "at the end" };
             write!(f, "\n  a continuous backup {when}")?;
+        }
+        if self.has_standby {
+            f.write_str("\n  a standby")?;
         }
         self.import.iter().try_for_each(|import| write!(f, "\n  {import:?}"))?;
         self.name_faults.iter().try_for_each(|fault| write!(f, "\n  {fault:?}"))
@@ -634,7 +658,7 @@ mod tests {
     #[test]
     fn every_replica_can_read_its_first_master_whichever_releases_are_installed() {
         for installed in [&Release::ALL[..], &Release::ALL[1..2], &Release::ALL[2..]] {
-            for group in (0..200).flat_map(|seed| plan(seed, installed).setup.groups) {
+            for group in (0..200).flat_map(|seed| plan(seed, installed, false).setup.groups) {
                 assert!(group.iter().all(|release| installed.contains(release)), "{group:?}");
                 assert!(group.iter().all(|release| release.reads(group[0])), "{group:?}");
             }

@@ -21,6 +21,7 @@ use crate::releases::Installed;
 use crate::rules::{Broken, Checked, PATIENCE, Rule};
 use crate::server::PASSWORD;
 use crate::shapes;
+use crate::sites::Standby;
 use crate::status::{Group, Status};
 use crate::tools;
 use crate::traits::{self, Traits};
@@ -50,6 +51,7 @@ struct History {
     minor: Vec<Broken>,
     /// A continuous backup that runs through the episodes.
     backup: Option<Backup>,
+    standby: Option<Standby>,
     /// The totals for the summary.
     items_checked: u64,
     remedies: u64,
@@ -74,6 +76,8 @@ pub(crate) fn run(
 ) -> Checked<String> {
     let mut history =
         History::begin(Cluster::start(&plan.setup, installed, programs, site)?, plan)?;
+    let standby = plan.has_standby.then(|| Standby::start(&history.cluster, programs, plan.seed));
+    history.standby = standby.transpose()?;
     let early = plan.backups.filter(|choices| backups::begins_early(*choices));
     history.backup = early.map(|choices| Backup::begin(&history.cluster, choices)).transpose()?;
     let proxies = Vec::from_iter(history.cluster.proxies.iter().map(|one| one.address.clone()));
@@ -113,6 +117,10 @@ pub(crate) fn run(
     if plan.changes_password {
         history.change_password()?;
     }
+    if history.standby.is_some() {
+        history.settle(&Events::default(), &mut Rng::with_seed(0))?;
+    }
+    history.standby.iter().try_for_each(|it| it.take_over(&history.cluster, &history.clients))?;
     check_passwords(&mut history.cluster)?;
     let History { items_checked, remedies, .. } = history;
     let checked = format!("{items_checked} values and {user_changes} changes of users checked");
@@ -154,6 +162,7 @@ impl History {
             evicted: 0,
             minor: Vec::new(),
             backup: None,
+            standby: None,
             items_checked: 0,
             remedies: 0,
         };
@@ -179,6 +188,7 @@ impl History {
         }
         distance::begin(&self.cluster, moves);
         clocks::step(&self.cluster, &mut Rng::with_seed(!episode.choices ^ 1));
+        self.standby.iter_mut().for_each(|standby| standby.begin_episode(&self.cluster));
         self.clients.resume();
         sleep(Duration::from_millis(rng.u64(300..1200)));
         let groups = choose_groups(&self.healed.status, episode, rng);
@@ -189,6 +199,7 @@ impl History {
             tools::rewrite_files(cluster, group);
         }
         let events = self.play(episode, groups, rng)?;
+        self.standby.iter_mut().try_for_each(|standby| standby.end_episode(&self.cluster))?;
         self.settle(&events, rng)
     }
 
@@ -307,7 +318,8 @@ impl History {
         if self.healed.status.reports(&["loss acknowledge"]) {
             self.cluster.must("loss acknowledge --all")?;
         }
-        self.release_old_copies()
+        self.release_old_copies()?;
+        self.standby.iter_mut().try_for_each(|standby| standby.check(&self.cluster, &self.clients))
     }
 
     /// Only what the next leader reports counts as named.

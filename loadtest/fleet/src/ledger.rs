@@ -175,7 +175,7 @@ mod tests {
             acknowledged: kind.is_uppercase().then(|| second(at)),
         };
         ledger.entries[0].writes = (0..).zip(writes.chars()).map(write).collect();
-        let setup = Setup { policy, memory: Memory::Full, ..plan(0, &Release::ALL).setup };
+        let setup = Setup { policy, memory: Memory::Full, ..plan(0, &Release::ALL, false).setup };
         ledger.check(&[(0, seen)], &setup, may).map_err(|broken| broken.rule)
     }
 

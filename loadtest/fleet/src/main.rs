@@ -85,7 +85,7 @@ struct Options {
     /// Skip everything of a seed but the product whose machines die, which every fourth seed has
     #[arg(long)]
     only_machines: bool,
-    /// Skip everything of a seed but the primary and its standby, which every fourth seed has
+    /// Give every seed a standby, and not only every fourth
     #[arg(long)]
     only_standby: bool,
     /// Take each seed for the number of a pair in the table of operations, up to the last one
@@ -129,7 +129,9 @@ fn main() -> ExitCode {
 
 /// Runs one seed. The last line of the output is its result.
 fn run_inside(options: &Options, installed: &Installed) -> bool {
-    let mut plan = draw::plan(options.seed, &installed.releases());
+    let is_whole = !(options.only_names || options.only_pressure || options.only_pairs);
+    let has_standby = options.only_standby || is_whole && options.seed % 4 == 1;
+    let mut plan = draw::plan(options.seed, &installed.releases(), has_standby);
     if options.only_names {
         plan.name_faults.retain(|fault| matches!(fault, NameFault::Move(_)));
         let (episodes, pressure, rounds, import, backups, changes_password) = Default::default();
@@ -151,8 +153,6 @@ fn run_inside(options: &Options, installed: &Installed) -> bool {
         machines()
     } else if options.only_pairs {
         recent.map_or_else(skipped, |it| pairs::run((options.seed, &plan.setup), it, &folder))
-    } else if options.only_standby {
-        standby()
     } else {
         if let Some(Err(reason)) = plan.setup.regions.map(|_| network.allow_regions()) {
             println!("all machines are in one place, because {reason}");
@@ -166,7 +166,7 @@ fn run_inside(options: &Options, installed: &Installed) -> bool {
         let history = history::run(&plan, installed, &programs, (Rc::clone(&network), &folder));
         history.and_then(|summary| match options.seed % 4 {
             _ if options.only_names || options.only_pressure => Ok(summary),
-            1 => Ok(format!("{summary}; {}", standby()?)),
+            _ if has_standby => Ok(format!("{summary}; {}", standby()?)),
             3 => Ok(format!("{summary}; {}", machines()?)),
             _ => Ok(summary),
         })

@@ -37,7 +37,7 @@ pub(crate) fn move_servers(
         let entry = |it: &Server| (it.host_name(), it.host.ip());
         let entries: Vec<_> = addresses.iter().map(|it| entry(cluster.server(it))).collect();
         say(&format!("names are right: {entries:?}"));
-        cluster.names.set(entries);
+        cluster.names.lock().set(entries);
     }
     let until = Some(Instant::now()).filter(|_| !cluster.setup.config_renamed);
     let took = heal_unattended(cluster, how)?;
@@ -108,7 +108,7 @@ pub(crate) fn stop_name_server(
     kills_master: bool,
 ) -> Checked<Vec<Damage>> {
     say("the name server is down");
-    cluster.names.set_down(true);
+    cluster.names.lock().set_down(true);
     let began = Instant::now();
     while !cluster.status()?.reports(&["cannot be resolved at"]) {
         if began.elapsed() > PATIENCE {
@@ -127,6 +127,6 @@ pub(crate) fn stop_name_server(
         false => Vec::new(),
     };
     say("the name server is back");
-    cluster.names.set_down(false);
+    cluster.names.lock().set_down(false);
     Ok(damages)
 }

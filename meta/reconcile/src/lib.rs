@@ -18,6 +18,7 @@
 //! | [`server`] | what is known about a server, and the traits by which it is asked and changed |
 //! | [`failover`] | watches servers, replaces masters that are down, takes back those that return |
 //! | [`promotion`], [`sync`], [`fence`], [`moves`] | the operations that take several steps |
+//! | [`standby`] | the rules for servers that follow the leader of a standby |
 //! | [`membership`] | servers that join or leave the product |
 //! | [`server_settings`] | the settings that all servers must have |
 //! | [`risks`] | setups in which a guarantee does not hold |
@@ -38,6 +39,7 @@ pub mod risks;
 mod sentinels;
 mod server;
 mod server_settings;
+pub mod standby;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -68,8 +70,8 @@ pub use server::findings::FINDINGS;
 pub use server::problems::{is_misdirected, is_serving, remarks};
 pub use server::versions::{can_follow, can_restore};
 pub use server::{
-    Guard, HealthCheck, Lag, Marks, Masters, Mismatch, Observation, Offset, Polled, ProcessAt,
-    Processes, Repair, Reply, ServerError, Servers, info_of,
+    Backlog, Guard, HealthCheck, Lag, Marks, Masters, Mismatch, Observation, Offset, Polled,
+    ProcessAt, Processes, Repair, Reply, ServerError, Servers, info_of,
 };
 pub use timeouts::Timeouts;
 
@@ -94,6 +96,7 @@ struct Context<M, S> {
     /// Keeps promotions and moves of a group apart.
     exclusion: Exclusion,
     board: Board,
+    standby: standby::Shared,
 }
 
 impl<M: Member, S: Servers> Context<M, S> {
@@ -111,6 +114,7 @@ impl<M: Member, S: Servers> Context<M, S> {
             dialer,
             exclusion: Exclusion::default(),
             board: Board::default(),
+            standby: standby::Shared::default(),
         }
     }
 

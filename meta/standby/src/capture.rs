@@ -8,7 +8,7 @@ use std::time::Duration;
 use codis_backup::BackupError;
 use codis_backup::capture::Begun;
 use codis_client::resp;
-use codis_conventions::reserved::{KEPT_KEYS, PREFIX, TICK_KEY, WAIT_KEY};
+use codis_conventions::reserved::{KEPT_KEYS, PREFIX, StandbyLabel, TICK_KEY, WAIT_KEY};
 use codis_replication::{Command, Event, LinkEvent, Writes};
 
 use crate::{Result, StandbyError};
@@ -28,10 +28,9 @@ fn is_mark(key: &[u8]) -> bool {
     key.starts_with(PREFIX.as_bytes()) && KEPT_KEYS.iter().any(|mark| mark.as_bytes() == key)
 }
 
-/// How the value of [`WAIT_KEY`] begins in the data of a standby's group. It shows after a restart
-/// that a server's keys are only a copy.
+/// It shows after a restart that a server's keys are only a copy.
 pub(crate) fn label(cluster: u64, group: u32) -> String {
-    format!("standby:{cluster:016x}:{group}:")
+    StandbyLabel { cluster, group }.to_string()
 }
 
 /// Appends what the standby gets for a command of `len` bytes, empty lines before it included.

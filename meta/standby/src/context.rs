@@ -5,10 +5,12 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
+use codis_backup::BackupError;
 use codis_backup::capture::{Product, background_runtime};
 use codis_proto::meta::v1 as pb;
-use codis_proto::standby::v1::Site;
+use codis_proto::standby::v1::{Capacity, Site};
 use codis_raft::node::Node;
+use codis_reconcile::{Observation, Operations, standby};
 use parking_lot::Mutex;
 use pb::command::Change;
 use pb::pairing_change::Step;
@@ -23,6 +25,7 @@ use crate::{Host, Parts, PortSettings, Result, StandbyError};
 pub(crate) struct Context {
     pub(crate) node: Node,
     pub(crate) product: Arc<dyn Product>,
+    pub(crate) servers: Arc<dyn Operations>,
     pub(crate) host: Arc<dyn Host>,
     pub(crate) folder: PathBuf,
     pub(crate) port: PortSettings,
@@ -58,12 +61,13 @@ pub(crate) fn own(step: Step) -> pb::PairingChange {
 }
 
 impl Context {
-    pub(crate) fn new(Parts { node, product, host, folder, spool, port }: Parts) -> Self {
+    pub(crate) fn new(Parts { node, product, servers, host, folder, spool, port }: Parts) -> Self {
         let (state, reading, threads, feeds, recordings, seen) = Default::default();
         let spool = Arc::new(Spool::new(spool));
         Self {
             node,
             product,
+            servers,
             host,
             folder,
             port,
@@ -103,6 +107,21 @@ impl Context {
             tracing::warn!("the standby is held up: {text}");
             seen.problem = text;
         }
+    }
+
+    /// Observes a server, and fails if it could not be in a standby.
+    pub(crate) async fn inspect(&self, address: &str) -> Result<(Observation, Capacity)> {
+        let seen = self.servers.poll(address).await?;
+        if seen.marks.is_none() {
+            return Err(
+                BackupError::from(format!("{address} is loading its data: try again")).into()
+            );
+        }
+        let capacity = standby::capacity(address, &seen);
+        Ok((
+            seen,
+            capacity.map_err(|why| StandbyError::Unfit { address: address.to_owned(), why })?,
+        ))
     }
 
     /// The state as it was last read.

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use codis_backup::BackupError;
 use codis_raft::node::{ChangeError, Gone, ReadError, refused};
+use codis_reconcile::OperationError;
+use codis_reconcile::standby::Misfit;
 use tonic::Status;
 
 /// The result of work for a standby.
@@ -16,6 +18,9 @@ pub enum StandbyError {
     /// A server or a proxy of this product cannot be used now.
     #[error(transparent)]
     Capture(#[from] BackupError),
+    /// The reconciler cannot do its part.
+    #[error(transparent)]
+    Servers(#[from] OperationError),
     /// A rule of the state forbids the step.
     #[error(transparent)]
     Refused(#[from] codis_state::Refusal),
@@ -113,7 +118,7 @@ pub enum StandbyError {
         /// The server.
         address: String,
         /// The cause.
-        why: Unfit,
+        why: Misfit,
     },
     /// Servers have keys that nobody has agreed to lose.
     #[error("{what}: {servers}. To delete them, add --wipe {addresses}")]
@@ -151,38 +156,6 @@ pub enum StandbyError {
     /// A switchover would not be quick or complete.
     #[error("{0}")]
     NoSwitchover(String),
-}
-
-/// Why a server cannot have a copy of the primary, as the end of a sentence about it.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
-    #[error("is too old for a standby, which needs Redis 7.0 or Valkey")]
-    Old,
-    #[error("refuses CONFIG, which a standby needs: allow it")]
-    NoConfig,
-    #[error("is a server of the primary too: remove it from the standby")]
-    OfPrimary,
-    #[error("has another address in this product too: remove one")]
-    Twice,
-    #[error(
-        "has {0} keys of unknown origin: empty it, or repeat `codis-admin standby follow` with \
-         --wipe"
-    )]
-    HasKeys(u64),
-    #[error(
-        "has skipped commands of the primary: give it the same release, modules and databases, \
-         and restart it empty"
-    )]
-    Skipped,
-    #[error("cannot read snapshots of RDB version {0}: upgrade it to the primary's release")]
-    Format(u16),
-    #[error("has fewer databases than the primary: set `databases {0}`, and restart it")]
-    Databases(u32),
-    #[error(
-        "does not connect to the leader at {0}, and its log says why: see standby_port in the \
-         members' settings"
-    )]
-    NoLink(String),
 }
 
 impl StandbyError {

@@ -17,7 +17,6 @@
 //!
 //! Nothing here knows proxies' streams or the member's port: [`Host`] stands for them.
 
-mod backlog;
 mod capture;
 mod context;
 mod error;
@@ -29,6 +28,7 @@ mod report;
 mod role;
 mod track;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +36,7 @@ use std::time::Duration;
 use codis_backup::capture::Product;
 use codis_proto::link::v1::Scripts;
 use codis_raft::node::{Job, Node};
+use codis_reconcile::Operations;
 use codis_service::tls::{Identity, Reloaded};
 use codis_state::scripts;
 use futures_util::future::BoxFuture;
@@ -82,12 +83,25 @@ pub struct SpoolSettings {
     pub bytes_max: u64,
 }
 
+/// What the pool and the plans of a standby must know.
+#[derive(Debug, Clone, Default)]
+pub struct Mirrored {
+    /// How many servers each group of the primary has. Empty until that is known.
+    pub groups: BTreeMap<u32, u32>,
+    /// Those of them that have slots.
+    pub owners: Vec<u32>,
+    /// The servers that have all that their group should have.
+    pub in_step: BTreeSet<String>,
+}
+
 /// What a member brings to [`Standby::new`].
 pub struct Parts {
     /// The member.
     pub node: Node,
     /// The product's servers and proxies.
     pub product: Arc<dyn Product>,
+    /// Its reconciler.
+    pub servers: Arc<dyn Operations>,
     /// The rest of the member.
     pub host: Arc<dyn Host>,
     /// The folder of the journal.

@@ -9,6 +9,7 @@ use codis_proto::admin::v1::StandbyStatus;
 use codis_proto::admin::v1::change_standby_request::Follow;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
+use codis_reconcile::standby::{Misfit, is_copy};
 use codis_state::compatibility::Compatibility;
 use codis_state::pairing::{self, messages};
 use codis_state::ranges;
@@ -20,8 +21,6 @@ use pb::pairing_change::{self, Empty, Promote, Step};
 use tokio::time::{Instant, sleep};
 
 use crate::context::own;
-use crate::error::Unfit;
-use crate::follower::Inspected;
 use crate::peer::{self, Greeted};
 use crate::{Result, Standby, StandbyError};
 
@@ -62,21 +61,21 @@ impl Standby {
         let servers =
             state.groups.values().flat_map(|it| it.servers.iter().map(|one| (it.id, one)));
         let inspect = async |(group, server): (u32, &pb::Server)| {
-            Ok::<_, StandbyError>((group, Inspected::at(context, &server.address).await?))
+            Ok::<_, StandbyError>((group, context.inspect(&server.address).await?))
         };
         let is_standby = pairing::access(&state) == pb::Access::Standby;
         let (mut with_keys, mut has_unnamed) = (Vec::new(), false);
         let mut asking = Site { pairing_id, ..context.site(&state) };
-        for (group, server) in try_join_all(Vec::from_iter(servers.map(inspect))).await? {
-            let (address, run_id) = (server.connection.address.clone(), server.run_id().to_owned());
+        for (group, (seen, capacity)) in try_join_all(Vec::from_iter(servers.map(inspect))).await? {
+            let (address, run_id) = (capacity.address.clone(), seen.stored_run_id().to_owned());
             if site.run_ids.contains(&run_id) {
-                return Err(StandbyError::Unfit { address, why: Unfit::OfPrimary });
+                return Err(StandbyError::Unfit { address, why: Misfit::OfPrimary });
             }
-            if server.keys() > 0 && !(is_standby && server.is_copy_of(state.cluster, group)) {
+            if seen.keys_of_clients() > 0 && !(is_standby && is_copy(&state, group, &seen)) {
                 has_unnamed |= !asked.wipe.contains(&address);
-                with_keys.push((address.clone(), server.keys()));
+                with_keys.push((address.clone(), seen.keys_of_clients()));
             }
-            asking.servers.push(server.capacity());
+            asking.servers.push(capacity);
             step.expendable_runs.insert(address, run_id);
         }
         if has_unnamed {

@@ -15,7 +15,7 @@ use codis_state::ranges;
 use codis_state::settings::write_acks;
 use pb::pairing::Phase;
 
-use crate::Standby;
+use crate::{Mirrored, Standby};
 
 /// A standby that is further behind than this is a problem, in milliseconds.
 pub(crate) const LAG_MS_MAX: u64 = 10_000;
@@ -89,6 +89,8 @@ impl Standby {
             let seen = self.context.seen.lock();
             (seen.peer.clone(), seen.problem.clone())
         };
+        let trouble = self.context.servers.standby_trouble().filter(|_| pairing::is_standby(state));
+        let problem = trouble.unwrap_or(problem);
         let primary = peer.filter(|site| site.phase() == Phase::Primary);
         let first = match pairing::is_standby(state) {
             true => self.of_standby((state, pairing), primary.as_ref(), problem, &mut status),
@@ -96,6 +98,13 @@ impl Standby {
         };
         status.problems.splice(..0, first);
         Some(status)
+    }
+
+    /// `None` unless the product is a standby.
+    #[must_use]
+    pub fn mirrored(&self, state: &pb::State) -> Option<Mirrored> {
+        let session = self.context.seen.lock().session.upgrade();
+        pairing::is_standby(state).then(|| session.map(|it| it.mirrored(state)).unwrap_or_default())
     }
 
     /// What a change of a primary that `moves_keys`, or adds groups, does to its standby.

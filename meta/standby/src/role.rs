@@ -7,7 +7,7 @@ use codis_state::pairing;
 use tokio::task::JoinSet;
 
 use crate::context::Context;
-use crate::{backlog, follower, primary};
+use crate::{follower, primary};
 
 pub(crate) struct Role {
     context: Arc<Context>,
@@ -28,7 +28,6 @@ impl Role {
             true => tasks.spawn_on(follower::run(own), &threads),
             false => tasks.spawn(primary::run(own)),
         };
-        tasks.spawn(backlog::keep(Arc::clone(&self.context)));
         self.may_have_journal |= is_standby;
         self.work = Some((is_standby, tasks));
         Ok(())
@@ -57,9 +56,6 @@ impl Job for Role {
         }
         if self.work.as_ref().is_some_and(|(is_standby, _)| Some(*is_standby) != wanted) {
             self.end_term().await;
-            if wanted.is_none() {
-                tokio::spawn(backlog::restore(Arc::clone(&self.context)));
-            }
         }
         if let Some(is_standby) = wanted.filter(|_| self.work.is_none()) {
             self.start(is_standby)?;

@@ -13,7 +13,7 @@
 use super::address::{self, Kind};
 use super::limits::{GROUP_ID_MAX, NAME_BYTES_MAX, SPARES_MAX};
 use super::refusal::Refusal;
-use super::{goal, groups, identity, sync, text, version};
+use super::{goal, groups, identity, pairing, sync, text, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::server_retire::Fate;
@@ -98,7 +98,8 @@ pub(super) fn take(data: &mut pb::State, change: &pb::SpareUse) -> Result<(), Re
         let mut replica_reads = false;
         if !change.replaces.is_empty() {
             let known = groups::get(data, group)?;
-            let (position, size) = (replica(known, &change.replaces)?, members(known).count());
+            let (position, size) =
+                (replica(data, known, &change.replaces)?, members(known).count());
             let replaced = &mut groups::get_mut(data, group).servers[position];
             replaced.replaced_by = u32::try_from(size).unwrap_or(u32::MAX);
             replica_reads = replaced.replica_reads;
@@ -115,10 +116,11 @@ pub(super) fn take(data: &mut pb::State, change: &pb::SpareUse) -> Result<(), Re
     })
 }
 
-/// The position of a replica that has not been replaced.
-fn replica(group: &pb::Group, address: &str) -> Result<usize, Refusal> {
+/// The position of a replica that has not been replaced. A standby has only replicas.
+fn replica(data: &pb::State, group: &pb::Group, address: &str) -> Result<usize, Refusal> {
     let position = groups::position(group, address)?;
-    let is_replica = position > 0 && group.servers[position].replaced_by == 0;
+    let is_replica =
+        (position > 0 || pairing::is_standby(data)) && group.servers[position].replaced_by == 0;
     Refusal::unless(is_replica, Code::ServerIsMaster, || {
         format!("{address} is the master of group {}, or has been replaced already", group.id)
     })?;

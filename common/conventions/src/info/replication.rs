@@ -72,6 +72,7 @@ section! {
         /// A master creates it when its first replica connects. Until then, its offset stands
         /// still.
         has_backlog: bool = "repl_backlog_active",
+        backlog_bytes: u64 = "repl_backlog_size",
         backlog_first_byte: u64 = "repl_backlog_first_byte_offset",
         /// This includes processes that copy keys.
         followers: u64 = "connected_slaves",

@@ -1,8 +1,11 @@
 //! A primary and its standby, over a link of 50 ms that is cut at random. Both sites have faults
 //! while clients write. Then the roles are switched, and at last the standby is promoted by force.
+//!
+//! A [`Standby`] follows the ordinary history of a seed instead.
 
 mod leases;
 mod site;
+mod standby;
 
 use crate::cluster::{must, say};
 use crate::rules::{Checked, Rule};
@@ -11,6 +14,7 @@ use codis_testbed::Relay;
 use fastrand::Rng;
 use leases::Leases;
 use site::{Site, wait};
+pub(crate) use standby::Standby;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;

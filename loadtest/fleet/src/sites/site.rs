@@ -26,10 +26,18 @@ pub(super) struct Site {
     pub(super) relays: Arc<[Relay]>,
 }
 
-pub(super) fn wait(what: &str, mut attempt: impl FnMut() -> Result<(), String>) -> Checked {
+pub(super) fn wait(what: &str, attempt: impl FnMut() -> Result<(), String>) -> Checked {
+    wait_for(what, PATIENCE, attempt)
+}
+
+pub(super) fn wait_for(
+    what: &str,
+    patience: Duration,
+    mut attempt: impl FnMut() -> Result<(), String>,
+) -> Checked {
     let began = Instant::now();
     while let Err(why) = attempt() {
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > patience {
             return Err(Rule::Standby.broken(format!("it is not true that {what}: {why}")));
         }
         sleep(POLL_INTERVAL);

@@ -225,7 +225,12 @@ impl Services {
         tasks.spawn(node.clone().drive(StoreRequests(node.clone(), Arc::clone(&requests_seen))));
         let renewals = Arc::<Renewals>::default();
         tasks.spawn(node.clone().drive(WatchImports(node.clone(), Arc::clone(&renewals))));
-        let standby = standby::of(&node, (&peers, &links), product, (standby, &about));
+        let standby = standby::of(
+            &node,
+            (&peers, &links),
+            (product, Arc::clone(&servers)),
+            (standby, &about),
+        );
         tasks.spawn(node.clone().drive(standby.job()));
         let (finder, hosts) = (Finder::default(), Arc::<Names>::default());
         tasks.spawn(survival::follow_names(node.clone(), Arc::clone(&hosts)));

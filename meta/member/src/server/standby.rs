@@ -10,6 +10,7 @@ use codis_proto::link::v1::Scripts;
 use codis_proto::standby::v1::standby_client::StandbyClient;
 use codis_proto::standby::v1::{Demand, Site, standby_server};
 use codis_raft::node::Node;
+use codis_reconcile::Operations;
 use codis_service::address::host_port;
 use codis_service::tls::{Identity, Reloaded, Trust};
 use codis_standby::{Host, PortSettings, SpoolSettings, Standby, StandbyError, Supplies};
@@ -70,7 +71,7 @@ struct MemberHost {
 pub(super) fn of(
     node: &Node,
     (peers, links): (&Peers, &Arc<Links>),
-    product: Arc<dyn Product>,
+    (product, servers): (Arc<dyn Product>, Arc<dyn Operations>),
     (access, about): (StandbyAccess, &About),
 ) -> Standby {
     let token =
@@ -91,7 +92,15 @@ pub(super) fn of(
     let (node, folder) = (node.clone(), Path::new(&about.data_dir).join(JOURNAL));
     let spool =
         SpoolSettings { folder: folder.with_file_name(SPOOL), bytes_max: access.spool_bytes };
-    Standby::new(codis_standby::Parts { node, product, host: Arc::new(host), folder, spool, port })
+    Standby::new(codis_standby::Parts {
+        node,
+        product,
+        servers,
+        host: Arc::new(host),
+        folder,
+        spool,
+        port,
+    })
 }
 
 impl Host for MemberHost {

@@ -17,6 +17,7 @@ use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Node, NodeConfig, Stopper};
 use codis_raft::{Config, DiskStore, Founding, Identity};
 use codis_reconcile::moves::{Memory, Verdicts};
+use codis_reconcile::standby::{Journal, Upstream};
 use codis_reconcile::{
     Fit, KeySample, Lost, Observation, OperationError, OperationResult, Operations, Polled, Reset,
     SentinelSeen, SlotWeight,
@@ -208,6 +209,16 @@ impl Operations for FakeServers {
 
     fn unstored_losses(&self) -> Vec<pb::DataLoss> {
         Vec::new()
+    }
+
+    async fn pass_barrier(&self, _: u64) -> OperationResult<()> {
+        Ok(())
+    }
+
+    fn set_upstream(&self, _: Option<Arc<Upstream<dyn Journal>>>) {}
+
+    fn standby_trouble(&self) -> Option<String> {
+        None
     }
 
     fn news(&self) -> Vec<Problem> {

@@ -42,6 +42,8 @@ pub(crate) enum Action {
     Admit(Admission),
     /// The same for a master that serves clients already.
     Readmit(Admission),
+    /// Corrects the setup of the server at this address.
+    Repair(String, Repair),
     /// Raises the marks on the master.
     Renew(Marks),
     /// Lets the stream of a server go on, which a promotion has left stopped.
@@ -118,6 +120,11 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 let marks = Marks { fence: group.fence, order: 0 };
                 if let Err(error) = admit(context, &admission, group.id, marks).await {
                     tracing::debug!("replicas of group {} cannot reconnect: {error}", group.id);
+                }
+            }
+            Action::Repair(address, what) => {
+                if let Err(error) = repair(&context.servers, &address, what).await {
+                    tracing::debug!("a server cannot be repaired: {error}");
                 }
             }
             Action::Renew(marks) => {

@@ -55,8 +55,10 @@ pub(crate) struct Group {
     pub(crate) has_names: bool,
     /// The number of proxies that may use its master.
     pub(crate) proxies: usize,
-    /// All its servers follow the leader of a standby, so they are only observed.
+    /// All its servers follow the leader of a standby, see [`crate::standby`].
     pub(crate) is_of_standby: bool,
+    /// The product is a standby, or has one.
+    pub(crate) needs_backlog: bool,
 }
 
 impl Group {
@@ -87,6 +89,7 @@ impl Group {
             has_names: state.version >= V5 && group.servers.iter().any(|it| is_name(&it.address)),
             proxies: state.proxies.values().filter(|proxy| barrier::may_use(proxy, group)).count(),
             is_of_standby: codis_state::pairing::is_standby(state),
+            needs_backlog: state.pairing.is_some(),
         })
     }
 

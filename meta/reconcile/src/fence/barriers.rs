@@ -8,8 +8,10 @@ use std::time::Duration;
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::barrier::{self, Waiting};
+use codis_state::placement_rules::groups_with_slots;
 use codis_state::settings::{self, Setting};
 use futures_util::future::{Either, select};
+use tokio::time::{Instant, sleep};
 
 use crate::fence;
 use crate::leader::member::{AttemptError, Lost, Member};
@@ -87,6 +89,31 @@ pub(crate) async fn bring_about<M: Member, S: Servers, Slept: Future<Output = ()
         Either::Right(_) => fencing.failure = Some(reason!(MastersLate {})),
     }
     Ok(None)
+}
+
+/// Completes the barrier at `epoch` for all groups with slots. The result is the reason to give it
+/// up, if any.
+pub(crate) async fn pass(
+    member: &impl Member,
+    servers: &impl Servers,
+    epoch: u64,
+) -> Result<Option<Reason>, Lost> {
+    let (began, mut fencing) = (Instant::now(), Fencing::default());
+    loop {
+        let applied = member.applied();
+        let read = move |state: &pb::State| Barrier::of(state, epoch, &groups_with_slots(state));
+        let barrier = member.read_stale(read).await?;
+        if barrier.is_over() {
+            return Ok(None);
+        }
+        let (parts, left) =
+            ((member, servers, &sleep), barrier.length.saturating_sub(began.elapsed()));
+        if let Some(reason) =
+            bring_about(parts, &barrier, left, &mut fencing, applied, async {}).await?
+        {
+            return Ok(Some(reason));
+        }
+    }
 }
 
 fn failure(waiting: &Waiting, fencing: &Fencing) -> Reason {

@@ -19,6 +19,7 @@ use super::operations::Operations;
 use crate::Context;
 use crate::failover::inquiry;
 use crate::failover::observe::poll;
+use crate::fence::barriers;
 use crate::membership::join::{self, Fit};
 use crate::membership::spares::{self, Reset};
 use crate::membership::{release, take_over};
@@ -27,6 +28,7 @@ use crate::redis::servers::RedisServers;
 use crate::sentinels::{self, SentinelSeen};
 use crate::server::{Observation, Polled, Servers, identity};
 use crate::server_settings::ServerSettings;
+use crate::standby::{Journal, Upstream};
 
 /// A running reconciler. It stops when this is dropped.
 pub struct Reconciler {
@@ -106,6 +108,19 @@ impl Operations for Reconciler {
 
     async fn prepare_master(&self, addr: &str) -> Result<()> {
         join::prepare_master(&self.context, addr).await
+    }
+
+    async fn pass_barrier(&self, epoch: u64) -> Result<()> {
+        let failure = barriers::pass(&self.context.member, &self.context.servers, epoch).await?;
+        failure.map_or(Ok(()), |reason| Err(reason.into()))
+    }
+
+    fn set_upstream(&self, upstream: Option<Arc<Upstream<dyn Journal>>>) {
+        self.context.standby.upstream.send_replace(upstream);
+    }
+
+    fn standby_trouble(&self) -> Option<String> {
+        self.context.standby.trouble.lock().clone()
     }
 
     async fn try_settings(

@@ -25,7 +25,7 @@ use crate::moves::Mover;
 use crate::redis::servers::RedisServers;
 use crate::server::Masters;
 use crate::server_settings::ServerSettings;
-use crate::{Context, failover, fence, poll, promotion, sentinels, sync};
+use crate::{Context, failover, fence, poll, promotion, sentinels, standby, sync};
 use codis_raft::node::{Job, JobError, Node, Wake};
 
 /// The pause after the group did not answer.
@@ -59,10 +59,11 @@ impl Job for Reconcile {
         let mut jobs = vec![job(|| mover.finish_v1(is_upgraded))];
         // Version 1 has no failovers, and its moves are only completed.
         jobs.extend(match era.version {
-            // Its servers follow the leader, and `codis-standby` looks after them.
             _ if era.is_standby => vec![
                 job(|| poll::run(context)),
+                job(|| standby::run(context)),
                 job(|| settings.run(context)),
+                job(|| misplaced::run(context)),
                 job(|| hour_counter::run(member)),
             ],
             V1 => vec![

@@ -14,6 +14,7 @@ use codis_service::names::Names;
 use super::error::OperationResult as Result;
 use super::member::Lost;
 use crate::moves::{KeySample, Memory, SlotWeight, Verdicts};
+use crate::standby::{Journal, Upstream};
 use crate::{Fit, Observation, Polled, Reset, SentinelSeen};
 
 /// See the module documentation. What the leader remembers is empty on other members.
@@ -49,6 +50,15 @@ pub trait Operations: Send + Sync + 'static {
     /// Writes the marks on a master, so that it refuses proxies and leaders that are out of date.
     /// After an error, the reconciler retries by itself.
     async fn prepare_master(&self, addr: &str) -> Result<()>;
+
+    /// Waits until no proxy can use a master with a topology that is older than `epoch`.
+    async fn pass_barrier(&self, epoch: u64) -> Result<()>;
+
+    /// Sets what the servers of a standby follow.
+    fn set_upstream(&self, upstream: Option<Arc<Upstream<dyn Journal>>>);
+
+    /// Why the servers of a standby hold up a switchover or a promotion.
+    fn standby_trouble(&self) -> Option<String>;
 
     /// Finds out whether the servers of all groups, and `others`, accept these settings. None is
     /// changed.

@@ -27,8 +27,8 @@ use crate::redis::servers::{Kept, RedisServers};
 use crate::redis::settings::{
     LOGIN_USER, REPLACED, SUBSCRIBERS, forget_login, is_our_user, set, setting,
 };
-use crate::redis::stream;
 use crate::redis::{CallError, CallResult, Client, request};
+use crate::redis::{backlog, stream};
 use crate::server::{Masters, Observation, master_address};
 use crate::timeouts::Wait;
 use crate::{Context, OperationError, OperationResult};
@@ -226,6 +226,10 @@ async fn clean(
             }
             _ => {}
         }
+    }
+    if let Some((undo, _)) = backlog::set_aside(connection, &copies).await? {
+        connection.calls(&[undo]).await?;
+        report.changes.push(format!("set {} back", backlog::SETTING));
     }
     let users = connection.ask(&[Copies::question()]).await?.pop().ok_or_else(CallError::odd)?;
     let users = users.into_texts();

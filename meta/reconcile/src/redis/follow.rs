@@ -2,6 +2,7 @@
 
 use codis_conventions::copies::ADMITTED;
 use codis_conventions::info::Replication;
+use codis_conventions::reserved::WAIT_KEY;
 use codis_conventions::server_errors::Condition;
 use codis_problems::reason;
 use codis_state::version::V5;
@@ -12,7 +13,7 @@ use super::config_file;
 use super::marks::StoredMarks;
 use super::proven::{Proven, carrying};
 use super::servers::{Kept, RedisServers};
-use super::settings::{LOGIN_USER, set, transact};
+use super::settings::{LOGIN_USER, READ_ONLY, STALE_DATA, set, transact};
 use super::setup::Setup;
 use super::{CallError, CallResult, Request, request, stream};
 use crate::server::{Guard, ProcessAt, ServerError};
@@ -26,10 +27,24 @@ struct Upstream<'a> {
     access: Option<Result<Access, ServerError>>,
 }
 
+/// Where the leader of a standby is the master of a server. Nothing listens at the port 0.
+#[derive(Clone, Copy)]
+pub(crate) struct LeadersPort<'a> {
+    pub(crate) host: &'a str,
+    pub(crate) number: u16,
+    pub(crate) password: &'a str,
+}
+
+/// What a server is to follow.
+enum Master<'a> {
+    Server(Upstream<'a>),
+    Leader(LeadersPort<'a>),
+}
+
 /// A change of master for the server at `address`.
 struct Change<'a> {
     address: &'a str,
-    master: Option<Upstream<'a>>,
+    master: Option<Master<'a>>,
     guard: Guard,
 }
 
@@ -42,9 +57,35 @@ impl RedisServers {
         guard: Guard,
     ) -> Result<bool, ServerError> {
         let master = match master {
-            Some(master) => Some(self.upstream(master).await?),
+            Some(master) => Some(Master::Server(self.upstream(master).await?)),
             None => None,
         };
+        self.change(server, master, guard).await
+    }
+
+    /// The same for a server of a standby.
+    pub(crate) async fn follow_leader(
+        &self,
+        server: ProcessAt<'_>,
+        port: LeadersPort<'_>,
+        guard: Guard,
+    ) -> Result<(), ServerError> {
+        self.change(server, Some(Master::Leader(port)), guard).await.map(drop)
+    }
+
+    /// Deletes the label in the data of a master, which would let a standby's leader overwrite it.
+    pub(crate) async fn remove_label(&self, address: &str) -> Result<(), ServerError> {
+        // A refusal is not worth a failed promotion.
+        let delete = async |mut to: Kept| to.ask(&[request(&["DEL", WAIT_KEY])]).await.map(drop);
+        self.call(address, "DEL", delete).await
+    }
+
+    async fn change(
+        &self,
+        server: ProcessAt<'_>,
+        master: Option<Master<'_>>,
+        guard: Guard,
+    ) -> Result<bool, ServerError> {
         let change = Change { address: server.address, master, guard };
         let run = async |mut connection: Kept| {
             connection.ensure(server)?;
@@ -82,13 +123,24 @@ impl RedisServers {
         let mut setup = Setup::read(to, self, true).await?;
         refuse_outranked(address, &setup.held, *guard).map_err(carrying)?;
         let requests = match master {
-            Some(master) => self.follow_requests(&setup, master)?,
+            Some(Master::Server(master)) => self.follow_requests(&setup, master)?,
+            Some(Master::Leader(port)) => vec![
+                set("masteruser", LOGIN_USER),
+                set("masterauth", port.password),
+                set(READ_ONLY.name, READ_ONLY.wanted),
+                set(STALE_DATA.name, STALE_DATA.wanted),
+                request(&[setup.replicaof, port.host, &port.number.to_string()]),
+            ],
             None => vec![request(&[setup.replicaof, "NO", "ONE"])],
         };
         let rewrites = setup.has_config && config_file::prepare_by(to, &mut setup).await?;
         if transact(to, requests, is_full && setup.has_config).await?.is_none() {
             let held = StoredMarks::read(to, self).await?;
             return Err(carrying(outranked(address, &held, *guard)));
+        }
+        if matches!(master, Some(Master::Leader(LeadersPort { number: 0, .. }))) {
+            // Its replicas must stay connected for its last writes.
+            return Ok(false);
         }
         // The change itself has succeeded, and later checks of the server finish what fails here.
         Ok(self.tidy(to, change, setup, rewrites).await.unwrap_or(false))

@@ -10,10 +10,11 @@
 //! the commands that servers must have.
 
 pub(super) mod admission;
+pub(super) mod backlog;
 pub(super) mod commands;
 pub(super) mod config_file;
 pub(super) mod copies;
-mod follow;
+pub(super) mod follow;
 pub(super) mod marks;
 pub(super) mod needed;
 mod observe;

@@ -1,12 +1,13 @@
 //! Reads the state of a server. Nothing here changes it.
 
-use codis_conventions::reserved::{ACKS_KEY, RESERVED_KEYS, TICK_KEY};
+use codis_conventions::reserved::{ACKS_KEY, RESERVED_KEYS, StandbyLabel, TICK_KEY, WAIT_KEY};
 use codis_conventions::server_errors::Condition;
 use codis_problems::reason;
 use codis_replication::payload;
 use codis_service::address::host_port;
 use tokio::time::Instant;
 
+use super::backlog;
 use super::commands::knows_all;
 use super::config_file::{self, DUE, REWRITTEN, STARTED_AS_REPLICA};
 use super::copies::Copies;
@@ -98,6 +99,7 @@ impl RedisServers {
             request(&["CLIENT", "GETNAME"]),
             request(&["COMMAND", "INFO", "slotsmgrttagone", "slotsrestore"]),
             request(&["DUMP", TICK_KEY]),
+            request(&["GET", WAIT_KEY]),
         ];
         let count = questions.len();
         questions.extend(Settings::names().map(|name| request(&["CONFIG", "GET", name])));
@@ -106,6 +108,7 @@ impl RedisServers {
         let mut of_before = connection.ask(&[&before[..], &questions].concat()).await?;
         let mut replies = of_before.split_off(before.len());
         let of_settings = replies.split_off(count);
+        let label = replies.pop().and_then(|it| Some(StandbyLabel::parse(it.text()?)?.0));
         let replies: [Value; 12] = replies.try_into().map_err(|_| CallError::odd())?;
         let [users, info, fence, order, mover, tick, acks, reserved, of_v1, name, codis, dump] =
             replies;
@@ -148,6 +151,8 @@ impl RedisServers {
             is_admitted: self.is_v1() || held.admitted().is_some(),
             group: held.fence().group,
             reserved_keys: count(reserved).unwrap_or(0) + count(of_v1).unwrap_or(0),
+            labels: [label, logins.label],
+            backlog: backlog::recorded(&held.copies),
             codis: knows_all(&codis),
             no_client: if let Value::Error(text) = name { Some(text) } else { None },
             ..seen

@@ -3,6 +3,7 @@
 //! CONFIG REWRITE saves a line `user default` with the password of that moment, or with `nopass`.
 //! At the next start, that line overrides a `requirepass` that the operator has added or changed.
 
+use codis_conventions::reserved::StandbyLabel;
 use sha2::{Digest, Sha256};
 
 use super::config_file;
@@ -32,20 +33,22 @@ pub(crate) struct Logins {
     is_restricted: bool,
     /// It follows, or would follow, as [`LOGIN_USER`].
     pub(crate) has_leaders_login: bool,
+    /// What its `masterauth` begins with.
+    pub(crate) label: Option<StandbyLabel>,
 }
 
 impl Logins {
     /// The requests for [`Logins::of`].
-    pub(crate) fn questions() -> [Request; 4] {
+    pub(crate) fn questions() -> [Request; 5] {
         let get = |name| request(&["CONFIG", "GET", name]);
         let user = request(&["ACL", "GETUSER", "default"]);
-        [get("requirepass"), get("aclfile"), get("masteruser"), user]
+        [get("requirepass"), get("aclfile"), get("masteruser"), get("masterauth"), user]
     }
 
     /// From the replies to [`Logins::questions`].
     pub(crate) fn of(replies: Vec<Value>) -> CallResult<Self> {
-        let [requirepass, acl_file, login, user] =
-            <[Value; 4]>::try_from(replies).map_err(|_| CallError::odd())?;
+        let [requirepass, acl_file, login, password, user] =
+            <[Value; 5]>::try_from(replies).map_err(|_| CallError::odd())?;
         // Before Redis 6.0, an empty value is nil.
         let value = |pair: Value| {
             Some(pair.into_items()?.pop().and_then(Value::into_bytes).unwrap_or_default())
@@ -65,6 +68,7 @@ impl Logins {
             passwords: field("passwords"),
             has_acl_file: value(acl_file).is_some_and(|path| !path.is_empty()),
             has_leaders_login: value(login).is_some_and(|user| user == LOGIN_USER.as_bytes()),
+            label: password.into_texts().pop().and_then(|it| Some(StandbyLabel::parse(&it)?.0)),
         })
     }
 

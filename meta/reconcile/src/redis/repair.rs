@@ -12,7 +12,7 @@ use super::servers::{Kept, RedisServers};
 use super::settings::{
     READ_ONLY, STALE_DATA, SUBSCRIBERS, SYNC_FILES, forget_login_of_master, renew_login,
 };
-use super::{CallResult, Client, saved_user};
+use super::{CallResult, Client, backlog, saved_user};
 use crate::server::{Repair, ServerError};
 
 impl RedisServers {
@@ -50,6 +50,7 @@ impl RedisServers {
                 let mut copies = Copies::read(to, seal).await?;
                 SYNC_FILES.undo(to, &mut copies).await.map(|()| true)
             }
+            Repair::SizeBacklog(size) => backlog::resize(to, seal, size).await,
             Repair::UnsaveUser => saved_user::undo(to, seal, address).await,
             Repair::CopyMarks => {
                 let mut held = StoredMarks::read(to, self).await?;

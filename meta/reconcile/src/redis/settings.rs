@@ -4,7 +4,7 @@ use codis_conventions::reserved::PREFIX;
 use codis_conventions::server_errors::Condition;
 
 use super::copies::Copies;
-use super::{CallError, CallResult, Client, Request, Value, request, stream};
+use super::{CallError, CallResult, Client, Request, Value, backlog, request, stream};
 use crate::server::settings::{REPLIES_MAX, SUBSCRIBERS_DEFAULT, SUBSCRIBERS_MAX};
 
 /// The user that replicas follow as, see [`crate::redis::admission`].
@@ -114,7 +114,9 @@ pub(crate) async fn set_aside(
     connection: &mut Client,
     copies: &Copies,
 ) -> CallResult<(Vec<Request>, Vec<Request>)> {
-    let (mut undo, mut redo): (Vec<_>, Vec<_>) = stream::set_aside(copies).into_iter().unzip();
+    let others =
+        stream::set_aside(copies).into_iter().chain(backlog::set_aside(connection, copies).await?);
+    let (mut undo, mut redo): (Vec<_>, Vec<_>) = others.unzip();
     for one in &REPLACED {
         if copies.get(one.mark).is_some() && one.holds(connection).await? {
             undo.push(set(one.name, one.found));

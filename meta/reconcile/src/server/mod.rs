@@ -93,6 +93,17 @@ pub enum Repair {
     RequirePassword,
     /// Gives a master the ordinary login for replication back.
     ForgetLogin,
+    /// Changes `repl-backlog-size`.
+    SizeBacklog(Backlog),
+}
+
+/// The size of a server's replication backlog, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Backlog {
+    /// What its operator has chosen.
+    pub own: u64,
+    /// What the leader has set.
+    pub set: u64,
 }
 
 /// The order that a server must hold for a command to run there.

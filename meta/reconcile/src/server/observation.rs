@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use codis_conventions::info::{Info, Replication, field, fields};
+use codis_conventions::reserved::StandbyLabel;
 use codis_problems::{Problem, problem};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
@@ -12,9 +13,9 @@ use codis_service::address;
 use codis_service::clock::{Reading, TOLERANCE_MS};
 use codis_state::identity::is_new_error;
 
-use super::Marks;
 use super::findings::{FINDINGS, Finding, Findings};
 use super::settings::Settings;
+use super::{Backlog, Marks};
 use super::{proof, versions};
 
 /// The name of [`Observation::dump_format`] in `ServerFacts.info`.
@@ -53,6 +54,10 @@ pub struct Observation {
     pub group: u32,
     /// How many reserved keys of any cluster version its first database has, whatever their values.
     pub reserved_keys: u64,
+    /// The label in its data, and that in its login.
+    pub(crate) labels: [Option<StandbyLabel>; 2],
+    /// Set if a leader has changed the size of its backlog.
+    pub(crate) backlog: Option<Backlog>,
     /// How many sentinels watch it, counted once for each name under which they do.
     pub(crate) sentinels: usize,
     /// It has the commands with which Codis's own servers move keys.

@@ -23,6 +23,7 @@ const EMPTY: &str = "\"\"";
 section! {
     /// A setting is `None` if it does not matter for this server, or if CONFIG is renamed.
     Settings {
+        databases: u64 = "databases",
         save_points: String = "save",
         stops_on_failed_save: bool = "stop-writes-on-bgsave-error",
         deletes_sync_files: bool = "rdb-del-sync-files",
@@ -57,9 +58,10 @@ impl Settings {
         all.filter_map(|(name, is_wanted)| is_wanted.then_some(name)).collect()
     }
 
-    fn table(Info { replication, persistence, memory, .. }: &Info) -> [(&'static str, bool); 13] {
+    fn table(Info { replication, persistence, memory, .. }: &Info) -> [(&'static str, bool); 14] {
         let lacks_aof = persistence.has_aof == Some(false);
         [
+            ("databases", true),
             ("save", true),
             ("stop-writes-on-bgsave-error", persistence.is_last_save_ok == Some(false)),
             ("rdb-del-sync-files", lacks_aof),

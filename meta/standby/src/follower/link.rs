@@ -10,6 +10,7 @@ use codis_proto::standby::v1::Demand;
 use codis_proto::standby::v1::demand::{self, Received, Start, Want};
 use codis_proto::standby::v1::supply::{self, Begin, Heartbeat, OfGroup, SnapshotEnd, of_group};
 use codis_raft::node::unix_ms;
+use codis_reconcile::standby::servers_of;
 use codis_service::backoff::Backoff;
 use codis_state::pairing::{self, messages};
 use pb::StreamPosition;
@@ -19,8 +20,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-use super::journal::check_room;
-use super::model::{Age, Mark, Model, servers_of};
+use super::folder::check_room;
+use super::journal::{Age, Mark, Model};
 use super::{Session, blocking};
 use crate::peer::{self, Greeted};
 use crate::track::{PartialSnapshot, SharedTrack};
@@ -138,7 +139,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         };
         context.set_problem(&error);
         if matches!(error, StandbyError::DiskFull(_) | StandbyError::Journal { .. }) {
-            session.model.lock().problem = error.to_string();
+            session.model().journal.problem = error.to_string();
         }
         link.close(matches!(error, StandbyError::DiskFull(_)));
         // Clients wait for the end of a switchover.
@@ -158,7 +159,7 @@ impl Link {
         if context.pairing().hands_over || !messages::is_in_step(&context.state(), &site) {
             return Err(StandbyError::NotPrimary);
         }
-        self.generation = site.generation;
+        (self.generation, self.session.model().runs_of_primary) = (site.generation, site.run_ids);
         let (demands, outgoing) = mpsc::unbounded_channel();
         // A closed stream is noticed on its other half.
         let send = |what| drop(demands.send(Demand { what: Some(what) }));
@@ -206,25 +207,25 @@ impl Link {
     /// Forgets a connection. With `frees_disk`, all that is not released is given up too.
     fn close(&mut self, frees_disk: bool) {
         let session = Arc::clone(&self.session);
-        let mut model = session.model.lock();
+        let mut model = session.model();
         for group in Vec::from_iter(self.requests.keys().copied()) {
             self.end(&mut model, group);
         }
         self.requests.values_mut().filter(|_| frees_disk).for_each(Request::give_up_copy);
-        for copy in model.groups.values_mut().filter(|_| frees_disk) {
+        for copy in model.journal.groups.values_mut().filter(|_| frees_disk) {
             copy.drop_received();
             if let Some(Err(error)) = copy.received.as_ref().map(|it| it.lock().drop_unreleased()) {
                 tracing::warn!("{error}");
             }
         }
-        model.lacks_room |= frees_disk;
-        (model.heartbeat, self.mark, self.clock) = (None, None, None);
+        model.journal.lacks_room |= frees_disk;
+        (model.journal.is_connected, self.mark, self.clock) = (false, None, None);
     }
 
     /// Ends the request for a group.
     fn end(&mut self, model: &mut Model, group: u32) {
         let Some(request) = self.requests.get_mut(&group) else { return };
-        let copy = model.groups.entry(group).or_default();
+        let copy = model.journal.groups.entry(group).or_default();
         if let Some(PartialCopy { snapshot_id, .. }) = request.copy {
             copy.drop_received();
             if snapshot_id == 0 {
@@ -237,8 +238,9 @@ impl Link {
     /// The requests that are due.
     fn wants(&mut self) -> Result<Vec<Want>> {
         let session = Arc::clone(&self.session);
-        let (state, mut model) = (session.context.state(), session.model.lock());
-        let Some(Heartbeat { groups, owners, .. }) = model.heartbeat.clone() else {
+        let (state, mut model) = (session.context.state(), session.model());
+        let heartbeat = model.journal.heartbeat.clone().filter(|_| model.journal.is_connected);
+        let Some(Heartbeat { groups, owners, .. }) = heartbeat else {
             return Ok(Vec::new());
         };
         let is_staffed = |group: &u32| !servers_of(&state, *group).is_empty();
@@ -246,15 +248,13 @@ impl Link {
         for group in Vec::from_iter(self.requests.keys().copied().filter(is_gone)) {
             self.end(&mut model, group);
             self.requests.remove(&group);
-            model.groups.entry(group).or_default().problem.clear();
+            model.journal.groups.entry(group).or_default().problem.clear();
         }
         if let Some(missing) = owners.iter().find(|group| !is_staffed(group)) {
             // No moment can be released, so the other groups would only fill the disk.
-            let is_stuck = model.unstaffed.contains(missing);
-            return if is_stuck {
-                Err(StandbyError::GroupMissing(*missing))
-            } else {
-                Ok(Vec::new())
+            return match self.requests.values().any(|request| request.open.is_some()) {
+                true => Err(StandbyError::GroupMissing(*missing)),
+                false => Ok(Vec::new()),
             };
         }
         let groups = groups.into_keys().filter(is_staffed);
@@ -265,11 +265,11 @@ impl Link {
         let (request, now) =
             (self.requests.entry(group).or_insert_with(Request::new), Instant::now());
         let servers = servers_of(state, group);
-        if servers.iter().any(|server| model.condition(&server.address).is_none()) {
+        if !model.has_asked(state, group) {
             return None;
         }
         let (fed, can_reach) = (model.fed(state, group).count(), model.can_reach(state, group));
-        let copy = model.groups.get(&group);
+        let copy = model.journal.groups.get(&group);
         let is_steady = copy.is_some_and(|copy| copy.is_steady());
         // Another copy is of no use to a server that takes none, or cannot read the last one.
         let needs_data = model.fed(state, group).any(|(_, it)| it.takes_data())
@@ -345,7 +345,9 @@ impl Link {
 
     fn take_heartbeat(&mut self, heartbeat: Heartbeat) {
         self.age(heartbeat.stream_ms.unwrap_or(heartbeat.unix_ms));
-        self.session.model.lock().heartbeat = Some(heartbeat);
+        let mut model = self.session.model();
+        (model.journal.heartbeat, model.journal.is_connected) = (Some(heartbeat), true);
+        drop(model);
         self.session.context.seen.lock().problem.clear();
     }
 
@@ -360,7 +362,7 @@ impl Link {
         let (settings, is_last, generation) = (mark.settings, mark.is_last, self.generation);
         let mark =
             self.mark.insert(Mark { moment, layout, users, settings, is_last, generation, age });
-        let marks = &mut self.session.model.lock().marks;
+        let marks = &mut self.session.model().journal.marks;
         if marks.len() >= MARKS_MAX {
             // The oldest ones are the next to be complete.
             marks.pop_back();
@@ -390,7 +392,7 @@ impl Link {
                 let PartialCopy { snapshot, .. } = request.copy.as_mut().ok_or_else(early)?;
                 check_room(&session.context.folder)?;
                 snapshot.write(&capture::decompress(&piece.data)?)?;
-                session.model.lock().groups.entry(group).or_default().copied_bytes =
+                session.model().journal.groups.entry(group).or_default().copied_bytes =
                     Some(snapshot.bytes);
             }
             of_group::What::SnapshotEnd(SnapshotEnd { offset, format }) => {
@@ -398,8 +400,8 @@ impl Link {
                 self.finishing.spawn(async move {
                     let format = u16::try_from(format).unwrap_or(u16::MAX);
                     let finished = blocking(move || snapshot.finish(offset, format)).await;
-                    let mut model = session.model.lock();
-                    let copy = model.groups.entry(group).or_default();
+                    let mut model = session.model();
+                    let copy = model.journal.groups.entry(group).or_default();
                     copy.copied_bytes = None;
                     if finished.is_err() {
                         copy.drop_received();
@@ -411,9 +413,9 @@ impl Link {
             }
             of_group::What::Failure(why) => {
                 request.due = Instant::now() + request.pause.failed();
-                let mut model = session.model.lock();
+                let mut model = session.model();
                 self.end(&mut model, group);
-                let copy = model.groups.entry(group).or_default();
+                let copy = model.journal.groups.entry(group).or_default();
                 if copy.problem != why {
                     tracing::info!("the primary does not send group {group} now: {why}");
                     copy.problem = why;
@@ -433,7 +435,7 @@ impl Link {
             Some(copy) => Some(Some(Some(Arc::clone(&copy.track)))),
             None => start.map(|index| tracks?.into_iter().nth(index as usize)),
         };
-        let mut model = self.session.model.lock();
+        let mut model = self.session.model();
         let track = match chosen {
             Some(None) => return Err(StandbyError::Protocol("an unknown start")),
             Some(Some(Some(track))) => {
@@ -445,10 +447,10 @@ impl Link {
                 }
                 track
             }
-            Some(Some(None)) => model.journal.begin(group, &position, false)?,
+            Some(Some(None)) => model.journal.folder.begin(group, &position, false)?,
             None => {
                 tracing::info!("the primary sends a snapshot of group {group}");
-                let track = model.journal.begin(group, &position, true)?;
+                let track = model.journal.folder.begin(group, &position, true)?;
                 let snapshot = track.lock().begin_snapshot()?;
                 request.copy =
                     Some(PartialCopy { snapshot_id, track: Arc::clone(&track), snapshot });
@@ -456,7 +458,7 @@ impl Link {
                 track
             }
         };
-        let copy = model.groups.entry(group).or_default();
+        let copy = model.journal.groups.entry(group).or_default();
         copy.received = Some(Arc::clone(&track));
         copy.copied_bytes = request.copy.as_ref().map(|copy| copy.snapshot.bytes);
         copy.problem.clear();

@@ -1,33 +1,26 @@
-//! The work of a standby's leader.
+//! The work of a standby's leader on the primary's data.
 //!
-//! Every server of the standby is a replica of the leader, and has the replication id and the
-//! offset of its group at the primary. It gets the stream only up to a complete moment. So all
-//! servers of a group have the same data, and a failover only chooses another one for reads.
+//! Every server of the standby is a replica of the leader. It gets the stream only up to a complete
+//! moment. So all servers of a group have the same data. [`codis_reconcile::standby`] makes them
+//! follow, chooses those for reads, and promotes them.
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `link` | writes what the primary sends into the `journal` |
+//! | `link` | writes what the primary sends into the `journal`, which has a `folder` |
 //! | `release` | records each complete moment in the state, and then lets the servers have it |
 //! | `port` | is the servers' master |
-//! | `server` | watches one server, and makes it follow the port |
-//! | `steward` | chooses the servers for reads, and cleans up; `staff` finds servers for groups |
-//! | `freeze`, `promote` | turn masters into replicas, and replicas into masters |
-//! | `model` | what all of them know, and the rules |
+//! | `upkeep` | deletes what no server needs, and gets snapshots from servers for others |
 //!
 //! A [`Session`] runs them. It ends at any step whose outcome is unknown, and the next one starts
 //! from the state and the journal, as a new leader does.
 
-mod freeze;
+mod folder;
 mod journal;
 mod link;
-mod model;
 mod port;
-mod promote;
 mod release;
-mod server;
-mod staff;
 mod status;
-mod steward;
+mod upkeep;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -35,18 +28,18 @@ use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
+use codis_reconcile::standby::{Mirror, Release, Upstream};
 use codis_state::pairing;
-use parking_lot::Mutex;
+use parking_lot::MutexGuard;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
 use crate::context::Context;
 use crate::{Result, StandbyError};
-use journal::Journal;
-use model::{Age, GroupCopy, Model, Unreached};
+use folder::Folder;
+use journal::{GroupCopy, Journal, Model};
 use port::Port;
-pub(crate) use server::Inspected;
 
 /// The pause after a session that has failed.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -55,12 +48,18 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(crate) struct Session {
     context: Arc<Context>,
     port: Port,
-    model: Mutex<Model>,
-    /// Signals of changes in the model: of what the link has brought, of what servers may get, and
-    /// of what they have said.
+    upstream: Arc<Upstream<Journal>>,
+    /// Signals that the link has brought something.
     received: watch::Sender<()>,
-    released: watch::Sender<()>,
-    answered: watch::Sender<()>,
+}
+
+/// While it exists, the reconciler has a session's upstream.
+struct Offered<'a>(&'a Context);
+
+impl Drop for Offered<'_> {
+    fn drop(&mut self) {
+        self.0.servers.set_upstream(None);
+    }
 }
 
 /// Runs while the member leads a standby.
@@ -74,39 +73,33 @@ pub(crate) async fn run(context: Arc<Context>) {
 }
 
 async fn lead(context: &Arc<Context>) -> Result<()> {
-    let state = context.read().await?;
-    let Some(pairing) = state.pairing.as_ref().filter(|_| pairing::is_standby(&state)) else {
-        return std::future::pending().await;
-    };
-    if pairing.hands_over && pairing.moment.is_none() && !pairing.is_partial {
-        return freeze::run(context, &state).await;
-    }
+    context.read().await?;
+    // After a switchover, the reconciler first finds the last moment.
+    let is_ready = |it: &pb::Pairing| !it.hands_over || it.moment.is_some() || it.is_partial;
+    let state =
+        context.until(|now| pairing::is_standby(now) && now.pairing.iter().all(is_ready)).await;
     let session = Session::open(context, &state).await?;
     context.seen.lock().session = Arc::downgrade(&session);
+    let _offered = Offered(context);
+    context.servers.set_upstream(Some(Arc::clone(&session.upstream) as _));
     let mut tasks = JoinSet::<Result<Infallible>>::new();
     tasks.spawn(link::run(Arc::clone(&session)));
     tasks.spawn(release::run(Arc::clone(&session)));
+    tasks.spawn(release::return_to_holder(Arc::clone(&session)));
     tasks.spawn(port::run(Arc::clone(&session)));
-    tasks.spawn(server::watch_all(Arc::clone(&session)));
-    tasks.spawn(steward::run(Arc::clone(&session)));
-    tasks.spawn(staff::run(Arc::clone(&session)));
-    tasks.spawn(steward::return_to_holder(Arc::clone(&session)));
+    tasks.spawn(upkeep::run(Arc::clone(&session)));
     // `standby follow` begins anew after a switchover that was forced.
-    let had_moment = pairing.moment.is_some();
+    let had_moment = state.pairing.iter().any(|it| it.moment.is_some());
     let is_reset = |now: &pb::State| had_moment && now.pairing.iter().all(|it| it.moment.is_none());
-    let chosen = tokio::select! {
+    let result = tokio::select! {
         Some(ended) = tasks.join_next() => Err(match ended {
             Ok(Err(error)) => error,
             Err(_) => StandbyError::NotLeader,
         }),
-        _ = context.until(is_reset) => Ok(None),
-        chosen = promote::choose(&session) => Ok(Some(chosen)),
+        _ = context.until(is_reset) => Ok(()),
     };
     tasks.shutdown().await;
-    match chosen? {
-        Some(chosen) => promote::run(context, chosen).await,
-        None => Ok(()),
-    }
+    result
 }
 
 /// Runs work on the disk on a thread that may block.
@@ -121,44 +114,39 @@ impl Session {
     async fn open(context: &Arc<Context>, state: &pb::State) -> Result<Arc<Self>> {
         let pb::Pairing { moment, releases, .. } = state.pairing.clone().unwrap_or_default();
         let (folder, end) = (context.folder.clone(), moment.clone());
-        let (journal, tracks) = blocking(move || Journal::open(&folder, end.as_ref())).await?;
+        let (folder, tracks) = blocking(move || Folder::open(&folder, end.as_ref())).await?;
         let positions = moment.iter().flat_map(|moment| moment.positions.values());
         let groups = tracks.into_iter().zip(positions).map(|((group, track), position)| {
             let released = Some((Arc::clone(&track), position.clone()));
             (group, GroupCopy { released, received: Some(track), ..GroupCopy::default() })
         });
-        let (owners, since) = (pairing::owners(state), Instant::now());
-        let model = Model {
-            journal,
+        let mut model = Mirror::new(Journal {
+            folder,
             groups: groups.collect(),
-            servers: Default::default(),
             marks: Default::default(),
-            unreached: moment
-                .map(|moment| {
-                    // No monotonic clock spans two leaders.
-                    let age = Age::new(unix_ms().abs_diff(moment.unix_ms));
-                    Unreached { number: releases, moment, owners, since, age }
-                })
-                .into_iter()
-                .collect(),
-            reached: None,
             heartbeat: None,
+            is_connected: false,
             primary_settings: None,
-            unstaffed: Vec::new(),
-            blank: Default::default(),
-            linked: Default::default(),
             lacks_room: false,
             problem: String::new(),
-        };
+        });
+        model.unreached.extend(moment.map(|moment| Release {
+            number: releases,
+            // No monotonic clock spans two leaders.
+            age_ms: unix_ms().abs_diff(moment.unix_ms),
+            moment,
+            owners: pairing::owners(state),
+            since: Instant::now(),
+        }));
+        let (port, number, secret) = Port::open(&context.port).await?;
         let (received, released, answered) = Default::default();
-        let (port, model) = (Port::open(&context.port, state.cluster).await?, Mutex::new(model));
-        Ok(Arc::new(Self {
-            context: Arc::clone(context),
-            port,
-            model,
-            received,
-            released,
-            answered,
-        }))
+        let (host, cluster, mirror) = (context.port.host.clone(), state.cluster, model.into());
+        let upstream =
+            Arc::new(Upstream { host, port: number, cluster, secret, released, answered, mirror });
+        Ok(Arc::new(Self { context: Arc::clone(context), port, upstream, received }))
+    }
+
+    fn model(&self) -> MutexGuard<'_, Model> {
+        self.upstream.mirror.lock()
     }
 }

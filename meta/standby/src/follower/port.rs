@@ -11,7 +11,9 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use codis_conventions::reserved::StandbyLabel;
 use codis_proto::meta::v1::StreamPosition;
+use codis_reconcile::standby::NO_ID;
 use codis_replication::CommandStream;
 use codis_service::hex::hex;
 use codis_service::tls::provider;
@@ -25,8 +27,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 
 use super::Session;
-use super::model::{NO_ID, Offer};
-use crate::capture::{self, PIECE_BYTES_MAX};
+use crate::capture::PIECE_BYTES_MAX;
 use crate::{PortSettings, Result, StandbyError};
 
 /// How long a connection may take until PSYNC, how much it may send, and how many may do so.
@@ -48,17 +49,12 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 pub(super) struct Port {
     listener: TcpListener,
-    /// What servers are told to follow.
-    pub(super) host: String,
-    pub(super) number: u16,
-    cluster: u64,
-    /// It is new in each session, so a server follows only the leader that has last checked it.
-    secret: String,
     tls: Option<TlsAcceptor>,
 }
 
 impl Port {
-    pub(super) async fn open(settings: &PortSettings, cluster: u64) -> Result<Self> {
+    /// Also returns its number, and a new secret.
+    pub(super) async fn open(settings: &PortSettings) -> Result<(Self, u16, String)> {
         let failed = |error| StandbyError::Port { address: settings.listen.clone(), error };
         let listener = TcpListener::bind(&settings.listen).await.map_err(failed)?;
         let number = listener.local_addr().map_err(failed)?.port();
@@ -73,30 +69,16 @@ impl Port {
                 config.with_no_client_auth().with_cert_resolver(Arc::new(identity)),
             ))
         });
-        Ok(Self {
-            listener,
-            host: settings.host.clone(),
-            number,
-            cluster,
-            secret: hex(&secret),
-            tls,
-        })
+        Ok((Self { listener, tls }, number, hex(&secret)))
     }
+}
 
-    /// The `masterauth` of a server. It begins with the label of its group.
-    pub(super) fn password(&self, group: u32, address: &str) -> String {
-        format!("{}{}:{address}", capture::label(self.cluster, group), self.secret)
-    }
-
-    /// The group and the address of the server that has a password.
-    fn server_with(&self, password: &str) -> Option<(u32, String)> {
-        let [_, _, group, _, address] = password.splitn(5, ':').collect::<Vec<_>>()[..] else {
-            return None;
-        };
-        let group = group.parse().ok()?;
-        let is_right = self.password(group, address).as_bytes().ct_eq(password.as_bytes());
-        bool::from(is_right).then(|| (group, address.to_owned()))
-    }
+/// The group and the address of the server that has a password.
+fn server_with(session: &Session, password: &str) -> Option<(u32, String)> {
+    let (StandbyLabel { group, .. }, rest) = StandbyLabel::parse(password)?;
+    let (_, address) = rest.split_once(':')?;
+    let is_right = session.upstream.password(group, address).as_bytes().ct_eq(password.as_bytes());
+    bool::from(is_right).then(|| (group, address.to_owned()))
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -122,8 +104,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         };
         let session = Arc::clone(&session);
         connections.spawn(async move {
-            let (stream, replica) =
-                timeout(HANDSHAKE_MAX, shake_hands(&session.port, socket)).await??;
+            let (stream, replica) = timeout(HANDSHAKE_MAX, shake_hands(&session, socket)).await??;
             drop(turn);
             let (mut input, mut output) = tokio::io::split(stream);
             let mut ignored = tokio::io::sink();
@@ -140,19 +121,23 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
 
 async fn note_link(session: &Session, address: String) -> Infallible {
     loop {
-        session.model.lock().linked.insert(address.clone(), Instant::now());
+        session.model().linked.insert(address.clone(), Instant::now());
         sleep(NOTE_EVERY).await;
     }
 }
 
-async fn shake_hands(port: &Port, socket: TcpStream) -> io::Result<(Box<dyn Stream>, Replica)> {
+async fn shake_hands(
+    session: &Session,
+    socket: TcpStream,
+) -> io::Result<(Box<dyn Stream>, Replica)> {
     socket.set_nodelay(true)?;
     let mut first = [0];
     socket.peek(&mut first).await?;
-    let mut stream: Box<dyn Stream> = match port.tls.as_ref().filter(|_| first == [TLS_HANDSHAKE]) {
-        Some(tls) => Box::new(tls.accept(socket).await?),
-        None => Box::new(socket),
-    };
+    let mut stream: Box<dyn Stream> =
+        match session.port.tls.as_ref().filter(|_| first == [TLS_HANDSHAKE]) {
+            Some(tls) => Box::new(tls.accept(socket).await?),
+            None => Box::new(socket),
+        };
     let (mut commands, mut buffer, mut server) = (CommandStream::new(0), [0; 512], None);
     loop {
         let Some(command) = commands.next().map_err(io::Error::other)? else {
@@ -165,7 +150,7 @@ async fn shake_hands(port: &Port, socket: TcpStream) -> io::Result<(Box<dyn Stre
         };
         let last = String::from_utf8_lossy(command.arg(command.len() - 1));
         if command.is("AUTH") {
-            server = port.server_with(&last);
+            server = server_with(session, &last);
         }
         let reply = match server.clone() {
             _ if command.is("PING") => "+PONG\r\n",
@@ -211,14 +196,21 @@ async fn feed(
     Replica { group, address, position }: Replica,
     output: &mut (impl AsyncWrite + Unpin),
 ) -> io::Result<()> {
-    let mut releases = session.released.subscribe();
-    let released = || session.model.lock().groups.get(&group)?.released.clone();
-    let (offer, (track, first)) = loop {
+    let mut releases = session.upstream.released.subscribe();
+    let released = || session.model().journal.groups.get(&group)?.released.clone();
+    let (snapshot, (track, first)) = loop {
         let offered = {
-            let (state, mut model) = (session.context.state(), session.model.lock());
+            let (state, mut model) = (session.context.state(), session.model());
             model.blank.extend((position.replication_id == NO_ID).then(|| address.clone()));
-            let released = model.groups.get(&group).and_then(|copy| copy.released.clone());
-            model.offer(&state, (group, &address), &position).zip(released)
+            model.journal.groups.get(&group).and_then(|copy| {
+                let snapshot = match copy.continues(&position) {
+                    true => None,
+                    false => {
+                        Some(copy.snapshot().filter(|_| model.may_load(&state, group, &address))?)
+                    }
+                };
+                Some((snapshot, copy.released.clone()?))
+            })
         };
         match offered {
             Some(offered) => break offered,
@@ -228,12 +220,12 @@ async fn feed(
         let _ = timeout(WAIT_PAUSE, releases.changed()).await;
     };
     let id = first.replication_id;
-    let mut offset = match offer {
-        Offer::Stream => {
+    let mut offset = match snapshot {
+        None => {
             write(output, format!("+CONTINUE {id}\r\n").as_bytes()).await?;
             position.offset
         }
-        Offer::Snapshot(snapshot) => {
+        Some(snapshot) => {
             tracing::info!("{address} of group {group} gets a snapshot");
             let (file, offset) = (File::open(&snapshot.path)?, snapshot.offset);
             let len = file.metadata()?.len();

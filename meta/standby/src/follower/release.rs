@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
+use codis_reconcile::standby;
 use codis_state::pairing;
 use pb::pairing::Phase;
 use pb::pairing_change::{Release, Step};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::model::{Mark, Unreached};
+use super::journal::Mark;
 use super::{Session, blocking};
 use crate::{Result, StandbyError};
 
@@ -22,13 +23,36 @@ const PROXIES_MAX: Duration = Duration::from_millis(500);
 /// How many moments are remembered while a group does not reach them.
 const UNREACHED_MAX: usize = 64;
 
+/// How long a leader tries to complete a moment of another member's journal without that member.
+const HOLDER_AFTER: Duration = Duration::from_secs(1);
+
+/// Makes the holder of the released moment the leader, if servers lack what only its journal has.
+pub(super) async fn return_to_holder(session: Arc<Session>) -> Result<Infallible> {
+    let (context, mut was_needed) = (&session.context, false);
+    loop {
+        sleep(HOLDER_AFTER).await;
+        let (state, holder) = (context.state(), context.pairing().holder);
+        let is_needed = {
+            let model = session.model();
+            let answers = |group: u32| model.fed(&state, group).next().is_some();
+            !model.journal.is_connected && model.incomplete(&state).into_iter().any(answers)
+        };
+        if was_needed && is_needed && context.node.hand_over_to_member(holder).await {
+            tracing::warn!(
+                "member {holder} is to lead, because it has the standby's newest moment"
+            );
+        }
+        was_needed = is_needed;
+    }
+}
+
 pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
     let (context, mut received) = (&session.context, session.received.subscribe());
     let (mut last, mut after) = (None::<Mark>, context.pairing().releases);
     loop {
         received.mark_unchanged();
         let is_following = pairing::phase(&context.state()) == Phase::Standby;
-        let complete = is_following.then(|| session.model.lock().take_complete()).flatten();
+        let complete = is_following.then(|| session.model().journal.take_complete()).flatten();
         let Some((mark, tracks)) = complete else {
             // The session holds the sender.
             let _ = received.changed().await;
@@ -71,12 +95,12 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         }
         after += 1;
 
-        let mut model = session.model.lock();
-        model.problem.clear();
-        model.primary_settings.clone_from(&mark.settings);
+        let mut model = session.model();
+        model.journal.problem.clear();
+        model.journal.primary_settings.clone_from(&mark.settings);
         let owners = pairing::owners(&now);
         for ((group, track), position) in tracks.into_iter().zip(mark.moment.positions.values()) {
-            let released = &mut model.groups.entry(group).or_default().released;
+            let released = &mut model.journal.groups.entry(group).or_default().released;
             let before = released.replace((Arc::clone(&track), position.clone()));
             // The offsets of another track say nothing about earlier moments.
             if before.is_some_and(|(before, _)| !Arc::ptr_eq(&before, &track)) {
@@ -86,15 +110,15 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         if model.unreached.len() >= UNREACHED_MAX {
             model.unreached.pop_back();
         }
-        model.unreached.push_back(Unreached {
+        model.unreached.push_back(standby::Release {
             number: after,
             moment,
             owners,
             since: Instant::now(),
-            age: mark.age,
+            age_ms: mark.age.ms(),
         });
         drop(model);
-        session.released.send_replace(());
+        session.upstream.released.send_replace(());
         last = Some(mark);
     }
 }

@@ -17,7 +17,6 @@ use super::feed::Feed;
 use super::history;
 use super::recording::{self, Contents, Recording, backlog_continuation, master_of};
 use crate::capture;
-use crate::follower::Inspected;
 use crate::{Result, StandbyError};
 
 struct Sender<'a> {
@@ -82,8 +81,7 @@ impl<'a> Sender<'a> {
             self.want.copy.as_ref().and_then(|_| self.feed.snapshot_turns.try_acquire().ok());
         let master = self.connect().await?;
         // A master that refuses CONFIG can still be followed.
-        let inspected = Inspected::at(&self.feed.context, &master.0.address).await;
-        let capacity = inspected.ok().map(|it| it.capacity());
+        let capacity = self.feed.context.inspect(&master.0.address).await.ok().map(|it| it.1);
         let Chosen { recording, position, start, snapshot, turn } =
             self.choose(master, turn).await?;
         let snapshot_id = snapshot.map_or(0, |(id, _)| id);

@@ -20,8 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use codis_proto::standby::v1::Site;
 use codis_proto::standby::v1::demand::Progress;
+use codis_proto::standby::v1::{Capacity, Site};
+use codis_reconcile::standby::shortfall;
 use codis_state::pairing;
 use codis_state::pairing::messages::{asked_by, cluster_of};
 use futures_util::future::join_all;
@@ -30,7 +31,6 @@ use pb::pairing_change::Step;
 use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
-use crate::follower::Inspected;
 use crate::peer::Greeted;
 use crate::{Result, Standby, StandbyError, peer};
 pub use feed::Supplies;
@@ -135,13 +135,16 @@ impl Standby {
         let masters = state.groups.values().filter_map(|group| group.servers.first());
         let inspect = |it: &pb::Server| {
             let address = it.address.clone();
-            timeout(CHECKS_MAX, async move { Inspected::at(&self.context, &address).await })
+            timeout(CHECKS_MAX, async move { self.context.inspect(&address).await })
         };
         let way_back = check_way_back(&self.context, caller, &standby.addresses);
         let (masters, way_back) = tokio::join!(join_all(masters.map(inspect)), way_back);
         // The standby's status shows later what a master that cannot be asked would have shown.
-        for master in masters.into_iter().flatten().flatten() {
-            caller.servers.iter().try_for_each(|server| master.fits(server))?;
+        for (_, master) in masters.into_iter().flatten().flatten() {
+            let misfit = |it: &Capacity| Some((it.address.clone(), shortfall(it, &master)?));
+            if let Some((address, why)) = caller.servers.iter().find_map(misfit) {
+                return Err(StandbyError::Unfit { address, why });
+            }
         }
         way_back?;
         Ok(self.context.site(&*self.context.change(change).await?))

@@ -1,8 +1,8 @@
 //! Stops a primary's writes for a switchover.
 //!
-//! Proxies get a topology that forbids writes, and a cut then shows that none is in flight. Until
-//! that is recorded, the switchover is rolled back after any failure. Afterwards the product is a
-//! standby, and `follower::freeze` finds its last moment.
+//! Proxies get a topology that forbids writes, at a barrier, and a cut then shows that none is in
+//! flight. Until that is recorded, the switchover is rolled back after any failure. Afterwards the
+//! product is a standby, and the reconciler finds its last moment.
 
 use std::time::Duration;
 
@@ -20,11 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::feed::moment_of;
 use super::{check_way_back, history};
 use crate::context::Context;
-use crate::follower::Inspected;
 use crate::{Result, Standby, StandbyError};
-
-/// How long the proxies may take to stop writing.
-const PROXIES_MAX: Duration = Duration::from_secs(1);
 
 /// How long a switchover waits for syncs to end.
 const SYNCS_MAX: Duration = Duration::from_secs(4);
@@ -44,20 +40,8 @@ pub(super) async fn run(context: &Context) {
     }
 }
 
-fn unreached(state: &pb::State, tokens: &[String]) -> Result<()> {
-    let proxies = tokens.iter().filter_map(|token| state.proxies.get(token));
-    let proxies = Vec::from_iter(proxies.map(|proxy| proxy.proxy_addr.as_str())).join(", ");
-    match tokens.is_empty() {
-        true => Ok(()),
-        false => Err(StandbyError::NoSwitchover(format!(
-            "these proxies of the primary do not answer, and might go on writing: {proxies}. Start \
-             them, or remove them with `codis-admin proxy remove`"
-        ))),
-    }
-}
-
 async fn stop_writes(context: &Context, state: &pb::State) -> Result<()> {
-    unreached(state, &context.host.await_proxies(state.epoch, PROXIES_MAX).await?)?;
+    context.servers.pass_barrier(state.epoch).await?;
     let cut = cut_after(&context.product, unix_ms() + 1).await?;
     context.step(Step::EndYield(moment_of(&cut))).await.map(drop)
 }
@@ -83,14 +67,11 @@ impl Standby {
             context.try_change(change.clone()).await?;
             let standby = context.pairing().peer.unwrap_or_default();
             check_way_back(context, caller, &standby.addresses).await?;
-            let lost = state.proxies.values().filter(|it| it.presence() == pb::Presence::Lost);
-            unreached(&state, &Vec::from_iter(lost.map(|proxy| proxy.token.clone())))?;
             let owners = groups_with_slots(&state);
             let masters = owners.iter().filter_map(|id| state.groups.get(id)?.servers.first());
-            let masters =
-                try_join_all(masters.map(|it| Inspected::at(context, &it.address))).await?;
+            let masters = try_join_all(masters.map(|it| context.inspect(&it.address))).await?;
             let (now, moment) = (context.state(), caller.moment.clone().unwrap_or_default());
-            for (group, master) in owners.into_iter().zip(masters) {
+            for (group, (master, _)) in owners.into_iter().zip(masters) {
                 let held = history::held_at(&now, group, moment.clone());
                 history::check(&now, group, &master.info.replication, &held)?;
             }

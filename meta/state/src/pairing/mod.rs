@@ -54,18 +54,27 @@ pub fn access(data: &pb::State) -> pb::Access {
     }
 }
 
+/// Whether a goal changes which group has a key.
+fn moves_keys(data: &pb::State, goal: &pb::Goal) -> bool {
+    let owners = [owners(data), crate::placement_rules::groups_with_slots(data)];
+    let is_used = |group: &u32| owners.iter().any(|owners| owners.contains(group));
+    goal.assigns || goal.balances || goal.placement.is_some() || goal.drained.iter().any(is_used)
+}
+
 /// Refuses the changes that only a primary may make.
 pub(crate) fn refuse_unless_primary(data: &pb::State, change: &Change) -> Result<(), Refusal> {
-    let changes_layout = matches!(
-        change,
+    let changes_layout = match change {
+        Change::GoalSet(set) => {
+            data.version < version::V6 || set.goal.iter().any(|it| moves_keys(data, it))
+        }
         Change::SlotsAssign(_)
-            | Change::SlotsOffline(_)
-            | Change::SlotActionCreate(_)
-            | Change::PlacementEdit(_)
-            | Change::GoalSet(_)
-            | Change::SentinelAdd(_)
-            | Change::UsersChange(_)
-    );
+        | Change::SlotsOffline(_)
+        | Change::SlotActionCreate(_)
+        | Change::PlacementEdit(_)
+        | Change::SentinelAdd(_)
+        | Change::UsersChange(_) => true,
+        _ => false,
+    };
     let needs_masters = match change {
         // It waits for the day when the standby takes over.
         Change::BackupSchedule(schedule) => !schedule.url.is_empty() && data.version < version::V6,
@@ -74,11 +83,11 @@ pub(crate) fn refuse_unless_primary(data: &pb::State, change: &Change) -> Result
         | Change::GroupFailover(_)
         | Change::GroupSyncBegin(_)
         | Change::ServerSetAddress(_)
-        | Change::ServerFound(_)
-        | Change::ServerRetire(_)
-        | Change::SpareUse(_)
-        | Change::SpareReturn(_)
         | Change::MasterRestarted(_) => true,
+        Change::SpareUse(it) => it.syncs || data.version < version::V6,
+        Change::ServerFound(_) | Change::ServerRetire(_) | Change::SpareReturn(_) => {
+            data.version < version::V6
+        }
         _ => false,
     };
     let writes_keys =
@@ -95,8 +104,8 @@ pub(crate) fn refuse_unless_primary(data: &pb::State, change: &Change) -> Result
         }
         Phase::Standby | Phase::Promoting if needs_masters => {
             "this product is a standby, whose leader feeds every server and chooses the one for \
-             reads: only `group add` and `group del` change its groups, and backups are made at \
-             the primary"
+             reads: it has no master to promote or to sync from, and backups are made at the \
+             primary"
         }
         Phase::Standby if writes_keys => {
             "this product is a standby, and takes no writes: import or restore at its primary"

@@ -59,6 +59,8 @@ fn the_link_has_tls_and_a_password_of_its_own() {
         let group = MemberGroup::start(vec![member]);
         let admin =
             operator(&group.addresses()).with_ca(&authorities[own].ca()).with_auth(password);
+        // A member serves a moment before it has created its product.
+        eventually("it has a product", || admin.try_run("--json status").out.contains("\"test\""));
         (group, admin)
     };
     let ((primary, west), (_group, east)) = (site(0, "west", "link"), site(1, "east", "link"));

@@ -7,6 +7,7 @@ mod machines;
 mod restarts;
 mod roles;
 mod settings;
+mod shapes;
 
 use crate::bed::{Bed, info, json, key_of, meta};
 use codis_testbed::{Client, MemberOptions, Redis, Relay, Value, eventually};

@@ -83,19 +83,25 @@ fn a_switchover_and_the_way_back_lose_no_write_and_need_no_snapshot() {
 
 #[test]
 #[ignore = "runs in make test-full"]
-fn a_switchover_is_rolled_back_if_a_proxy_of_the_primary_hangs() {
+fn a_switchover_fences_a_proxy_of_the_primary_that_hangs() {
     let mut sites = Sites::following([1, 1]);
     sites.west.proxies.push(codis_testbed::Proxy::start(&sites.west.proxy_options().shards(1)));
     let Sites { west, east, .. } = &sites;
-    eventually("it serves", || west.proxies[1].client().run("SET a 1") == Value::ok());
+    west.admin.run("config set barrier_deadline=2s");
+    let mut late = west.proxies[1].client();
+    eventually("it serves", || late.run("SET a 1") == Value::ok());
     catch_up(east);
     west.proxies[1].process().freeze();
-    let said = east.admin.refused("standby switchover --confirm");
-    west.proxies[1].process().thaw();
-    assert!(said.contains(&west.proxies[1].address()) || said.contains("not up to date"), "{said}");
-    eventually("the primary takes writes", || client(west).run("SET a 2") == Value::ok());
+    late.send("SET a 2\r\n");
     catch_up(east);
-    assert_eq!(client(east).run("GET a"), Value::bulk("2"));
+    east.admin.run("standby switchover --confirm");
+    west.proxies[1].process().thaw();
+    assert!(late.try_read().ok().is_none_or(|reply| reply.error().is_some()));
+    catch_up(west);
+    assert_eq!(
+        [west, east].map(|bed| client(bed).run("GET a")),
+        [Value::bulk("1"), Value::bulk("1")]
+    );
 }
 
 #[test]

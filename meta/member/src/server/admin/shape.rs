@@ -175,9 +175,20 @@ async fn plan_once(
         let goal = change.goal.clone().unwrap_or_default();
         let rules = goal.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
         super::placement::refuse_older_proxies(serving, rules).await?;
-        let change = Change::GoalSet(change);
-        let tried = serving.node.read_stale(move |state| state.after(&change).map(drop)).await?;
-        tried.map_err(refused::by_rule)?;
+        let mut changes = vec![Change::GoalSet(change)];
+        if codis_state::pairing::is_standby(&data) {
+            // It takes some settings from its primary.
+            let (own, of_servers) = (goal.settings.clone(), goal.server_settings.clone());
+            let own = Some(pb::SettingsSet { values: own }).filter(|it| !it.values.is_empty());
+            let of_servers = pb::ServerSettingsSet { values: of_servers, ..Default::default() };
+            changes.extend(own.map(Change::SettingsSet));
+            changes.extend(
+                (!of_servers.values.is_empty()).then_some(Change::ServerSettingsSet(of_servers)),
+            );
+        }
+        let try_all =
+            move |state: &State| changes.iter().try_for_each(|it| state.after(it).map(drop));
+        serving.node.read_stale(try_all).await?.map_err(refused::by_rule)?;
         let (refused, notes) = cross_slot::broken_by(serving, &data, &after)?;
         let groups = cross_slot::groups_after_moves(&after);
         let mut risks = cross_slot::left_behind(serving, &data, &groups).await?;

@@ -9,7 +9,7 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::{ChangeError, Job, JobError, Wake};
 use codis_reconcile::{Machines, Reset};
-use codis_state::{State, goal};
+use codis_state::{State, goal, pairing};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use pb::command::Change;
@@ -96,6 +96,7 @@ fn with_work(state: &State, has_stopping_server: bool) -> Option<pb::State> {
     let data = state.data();
     let mut servers = data.groups.values().flat_map(|group| &group.servers);
     let has_work = has_stopping_server
+        || pairing::is_standby(data)
         || !data.spares.is_empty()
         || goal::running(data).is_some()
         || servers.any(|server| server.replaced_by > 0);
@@ -123,7 +124,8 @@ async fn pass(
     let shunned = memory.shunned.keys().cloned().collect();
     let machines = &Machines::polled(&facts).with(&looks);
     let (facts, looks, shunned) = (&*facts, &looks, &shunned);
-    let world = World { data, facts, looks, machines, shunned, now };
+    let mirrored = serving.standby.mirrored(data);
+    let world = World { data, facts, looks, machines, shunned, now, standby: mirrored.as_ref() };
 
     let mut syncs = SyncBudget::of(&world);
     let mut healing = heal::next(&world, &overdue, &mut syncs);
@@ -161,7 +163,8 @@ async fn pass(
             memory.tried.push((step, Instant::now(), result.err()));
         }
     }
-    if goal.is_some() { PAUSE_BUSY } else { PAUSE_IDLE }
+    let awaits_primary = mirrored.is_some_and(|it| it.groups.is_empty());
+    if goal.is_some() || awaits_primary { PAUSE_BUSY } else { PAUSE_IDLE }
 }
 
 /// Whether a step that was accepted can still fail, at a cost.

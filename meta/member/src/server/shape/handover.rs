@@ -10,7 +10,9 @@ use codis_state::spares::members;
 use super::world::{Next, World};
 
 pub(super) fn next(world: &World<'_>, next: &mut Next) {
-    for group in world.data.groups.values().filter(|group| group.servers.len() > 1) {
+    for group in
+        world.data.groups.values().filter(|it| it.servers.len() > 1 && world.standby.is_none())
+    {
         if !world.master(group).is_some_and(Observation::is_stopping) {
             continue;
         }

@@ -11,10 +11,12 @@ use codis_problems::problem;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Observation, Reset};
 use codis_state::spares::{is_replaced, members};
+use codis_state::version::V6;
 use pb::command::Change;
 use pb::server_retire::Fate;
 
 use super::spares::replace;
+use super::staffing;
 use super::world::{Condition, Next, Step, SyncBudget, World};
 
 /// Everything that the pool needs now. `overdue` are the leaving servers that have not answered for
@@ -30,8 +32,10 @@ pub(super) fn next(world: &World<'_>, overdue: &BTreeSet<String>, syncs: &mut Sy
             None => next.problems.push(problem!(SpareSilent { server: address })),
         }
     }
-    // A standby keeps its spares for new groups of its primary.
-    if !codis_state::pairing::is_standby(world.data) {
+    // A group of the primary without any server comes first.
+    if let Some(step) = staffing::next(world) {
+        next.change(step);
+    } else if world.standby.is_none() || world.data.version >= V6 {
         world.data.groups.values().for_each(|group| retire_replaced(world, group, &mut next));
         replace(world, syncs, &mut next);
     }

@@ -11,6 +11,7 @@
 //! they return. Every pass starts from the state, so the next leader continues.
 //!
 //! [`handover`] is such a rule too: it replaces a master that is about to be stopped.
+//! [`staffing`] gives a standby the groups of its primary.
 //!
 //! Every server enters and leaves a group through the pool of spares. Only an empty server is made
 //! a replica. Data is deleted only for a run of a server that an operator has named, or if it is
@@ -23,6 +24,7 @@ mod heal;
 mod layout;
 pub(super) mod plan;
 mod spares;
+mod staffing;
 mod steps;
 #[cfg(test)]
 mod tests;

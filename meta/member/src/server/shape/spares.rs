@@ -58,15 +58,21 @@ pub(super) fn replace(world: &World<'_>, syncs: &mut SyncBudget, next: &mut Next
         Some(Offer { address, zone: &spare.datacenter, seen: world.ready(address)? })
     });
     let mut offers: Vec<_> = offers.collect();
-    next.problems.extend(offers.iter().filter_map(|offer| useless(world, offer)));
+    // A standby needs spares for new groups too.
+    let idle = offers.iter().filter(|_| world.standby.is_none());
+    next.problems.extend(idle.filter_map(|offer| useless(world, offer)));
     offers.retain(|offer| !world.shunned.contains(offer.address));
     let due = data.groups.values().filter_map(|group| {
         let is_due = |it: &&pb::Server| {
             world.down_ms(&it.address).is_some_and(|ms| ms >= after_ms)
                 && !leaves(data, group.id, it)
+                && it.replaced_by == 0
         };
-        let master = (group.servers.first()?, world.master(group)?);
-        Some(Vacancy { group, lost: members(group).skip(1).find(is_due)?, master })
+        let (first, lost) = (group.servers.first()?, world.replicas(group).find(is_due)?);
+        // A standby's spare gets the data from the leader, so the first server is only its model.
+        let model = world.facts.get(&first.address).filter(|_| world.standby.is_some());
+        let master = model.map(|polled| &polled.last).or_else(|| world.master(group))?;
+        Some(Vacancy { group, lost, master: (first, master) })
     });
     let mut due: Vec<_> = due.collect();
     if let Some(problem) = too_many_down(world).filter(|_| !due.is_empty()) {
@@ -85,7 +91,7 @@ pub(super) fn replace(world: &World<'_>, syncs: &mut SyncBudget, next: &mut Next
                     address: offer.address.to_owned(),
                     group: group.id,
                     run_id: offer.seen.stored_run_id().to_owned(),
-                    syncs: true,
+                    syncs: world.standby.is_none(),
                     replaces: lost.address.clone(),
                 }));
             }

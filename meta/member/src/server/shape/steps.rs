@@ -132,7 +132,9 @@ fn join(
             world.data.spares.get(address).is_some_and(|it| !it.leaves && it.former.is_none());
         match (group, joined) {
             (Some(group), Some(0)) if world.master(group).is_some() => continue,
-            (Some(_), Some(0)) => next.problems.push(problem!(AwaitsMaster { group: id })),
+            (Some(_), Some(0)) if world.standby.is_none() => {
+                next.problems.push(problem!(AwaitsMaster { group: id }))
+            }
             (Some(group), Some(at)) if world.is_in_step(group, &group.servers[at]) => continue,
             (Some(group), Some(at)) => await_replica(world, group, &group.servers[at], syncs, next),
             _ if !is_in_pool => {
@@ -165,6 +167,7 @@ fn take(
     let is_doomed = world.data.spares.get(address).is_some_and(|it| !it.expendable_run.is_empty());
     let syncs = match group.map(|group| world.master(group)) {
         _ if is_doomed => None,
+        _ if world.standby.is_some() => is_ready.then_some(false),
         None if is_ready
             || (*address == goal.keeper && matches!(condition, Condition::Filled(_))) =>
         {
@@ -240,7 +243,7 @@ fn drop_dead_replicas(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, nex
 fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next) {
     let order = |server: &pb::Server| leave_of(goal, group.id, &server.address);
     let Some(master) = group.servers.first() else { return };
-    if world.master(group).is_none() {
+    if world.master(group).is_none() && world.standby.is_none() {
         return next.problems.push(problem!(AwaitsMaster { group: group.id }));
     }
     // A spare has taken the place of one that is away.
@@ -253,11 +256,11 @@ fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next)
             .problems
             .push(problem!(SuccessorRemoved { server: gone.address, group: group.id }));
     }
-    let staying = members(group).skip(1).filter(|server| order(server).is_none());
+    let staying = world.replicas(group).filter(|server| order(server).is_none());
     let behind = staying.clone().find(|server| !world.is_in_step(group, server));
     next.problems
         .extend(behind.map(|it| problem!(AwaitsReplica { server: it.address, group: group.id })));
-    if order(master).is_some() {
+    if order(master).is_some() && world.standby.is_none() {
         let failure = Some(&group.promotion_failure).filter(|reason| !reason.is_empty());
         next.problems.extend(failure.map(|reason| problem!(StepRefused { reason })));
         let is_small = |it: &pb::Server| {
@@ -430,8 +433,8 @@ fn left_keys(world: &World<'_>, goal: &pb::Goal, group: &pb::Group) -> Result<u6
         |master: &&String| goal.leaves.iter().any(|it| it.address == **master && it.to_pool);
     let master = group.servers.first().map(|master| &master.address);
     let Some(server) = master.filter(|master| !is_pooled(master)) else { return Ok(0) };
-    let keeps =
-        Compatibility::of(world.data).keeps_drained_keys() || may_have_misplaced(world.data);
+    let keeps = world.standby.is_none()
+        && (Compatibility::of(world.data).keeps_drained_keys() || may_have_misplaced(world.data));
     match world.answer(server).map(Observation::keys_of_clients) {
         None => Err(problem!(AwaitsMaster { group: group.id }).into()),
         Some(keys @ 1..) if keeps => Err(problem!(DrainedServerHasKeys { server, keys }).into()),
@@ -443,7 +446,7 @@ fn left_keys(world: &World<'_>, goal: &pb::Goal, group: &pb::Group) -> Result<u6
 fn dissolve(world: &World<'_>, (goal, group): (&pb::Goal, &pb::Group), keys: u64, next: &mut Next) {
     for (position, server) in group.servers.iter().enumerate().rev() {
         let leave = goal.leaves.iter().find(|leave| leave.address == server.address);
-        let is_copy = position > 0 && world.is_in_step(group, server);
+        let is_copy = (position > 0 || world.standby.is_some()) && world.is_in_step(group, server);
         let fate = match leave {
             Some(leave) if leave.to_pool && is_copy => Fate::Emptied,
             Some(leave) if leave.wipe && is_copy => Fate::Discarded,

@@ -6,7 +6,9 @@ use codis_problems::{Phrase, Problem, phrase, problem};
 use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Machines, Observation, Polled, Reset, only_copy};
-use codis_state::goal;
+use codis_standby::Mirrored;
+use codis_state::spares::members;
+use codis_state::{goal, pairing};
 use pb::command::Change;
 use tokio::time::Instant;
 
@@ -31,6 +33,8 @@ pub(super) struct World<'a> {
     /// Spares that a group has refused lately.
     pub(super) shunned: &'a BTreeSet<String>,
     pub(super) now: Instant,
+    /// Set at a standby. Its groups have no masters: all servers follow the leader.
+    pub(super) standby: Option<&'a Mirrored>,
 }
 
 /// Something for the leader to do.
@@ -142,8 +146,13 @@ impl<'a> World<'a> {
         Some(self.now.saturating_duration_since(since).as_millis() as u64)
     }
 
-    /// The group's master, if it serves and is not being changed.
+    /// The group's master, if it serves and is not being changed. At a standby, it is the server
+    /// for reads.
     pub(super) fn master(&self, group: &pb::Group) -> Option<&'a Observation> {
+        if self.standby.is_some() {
+            let first = group.servers.first().filter(|it| self.is_in_step(group, it))?;
+            return self.answer(&first.address);
+        }
         let polled =
             self.facts.get(&group.servers.first()?.address).filter(|it| it.is_serving())?;
         (group.promotion.is_none() && polled.last.is_master()).then_some(&polled.last)
@@ -156,6 +165,9 @@ impl<'a> World<'a> {
 
     /// Whether a replica follows its group's master closely.
     pub(super) fn is_in_step(&self, group: &pb::Group, replica: &pb::Server) -> bool {
+        if let Some(standby) = self.standby {
+            return standby.in_step.contains(&replica.address);
+        }
         let is_settled = replica.in_step && replica.sync.is_none() && replica.deposed.is_none();
         let both = self.answer(&replica.address).zip(self.master(group));
         is_settled
@@ -164,8 +176,20 @@ impl<'a> World<'a> {
             })
     }
 
+    /// The servers of a group that follow another one.
+    pub(super) fn replicas<'b>(
+        &self,
+        group: &'b pb::Group,
+    ) -> impl Iterator<Item = &'b pb::Server> + Clone + use<'b> {
+        members(group).skip(usize::from(self.standby.is_none()))
+    }
+
     pub(super) fn has_slots(&self, group: u32) -> bool {
+        let gets_some = |it: &Mirrored| {
+            it.owners.contains(&group) || pairing::owners(self.data).contains(&group)
+        };
         self.data.slots.iter().any(|slot| slot.group == group)
+            || self.standby.is_some_and(gets_some)
     }
 
     /// The answer of a spare that can be used now.

@@ -13,12 +13,14 @@
 //! | [`links`] | which replicas have a connection that does not lead to their master |
 //! | [`loss`] | what a failover would lose, and whether it waits for a server with more |
 //! | [`names`] | whether a decision about a restarted master waits for outdated host names |
+//! | [`backlog`] | how large a server's replication backlog is |
 //! | [`repairs`] | which settings and users of a server are to be corrected |
 //! | [`replicas`] | what to do about the other servers while the master is healthy |
 //! | [`restart`] | what a restarted master has lost |
 //! | [`roles`] | what is wrong with a polled server, and which marks a master lacks |
 //! | [`sync`] | the next step of a sync |
 
+pub(crate) mod backlog;
 pub(crate) mod candidate;
 pub(crate) mod choice;
 pub(crate) mod flaw;

@@ -10,6 +10,7 @@
 //! | begin a sync without an operator | the data of that server | [`Superseded`] |
 //! | empty a process that has served a group under a wrong name | the same | the same |
 //! | make a server follow another | the same | [`Expendable`] |
+//! | make a server follow the leader of a standby | the same | [`Replaceable`] |
 //! | delete the old copies of moved keys | these copies | `Evidence`, in `moves/evidence.rs` |
 //!
 //! The first row keeps an invariant on which the others rely: **an admitted master has the data of
@@ -19,6 +20,7 @@
 mod admission;
 mod diverged;
 mod replica;
+mod standby;
 
 pub(crate) use admission::{Admission, Restart, has_most, restart};
 pub(crate) use diverged::Snapshot;
@@ -26,3 +28,4 @@ pub(crate) use replica::{
     Expendable, Ground, Objection, Return, Superseded, expendable, misplaced, replication_address,
     returned, superseded, would_crash_as_replica,
 };
+pub(crate) use standby::{Replaceable, replaceable};

@@ -23,8 +23,8 @@ use super::stalls::Stalls;
 use super::steps::{ServerProgress, Steps};
 use super::{Answer, contents, listed, observe_within, processes};
 use crate::Context;
-use crate::failover::act::{self, Outcome};
-use crate::failover::decide::roles;
+use crate::failover::act::{self, Action, Outcome};
+use crate::failover::decide::{backlog, roles};
 use crate::failover::group::Group;
 use crate::failover::inquiry;
 use crate::leader::handle::addresses;
@@ -32,7 +32,7 @@ use crate::leader::member::{Lost, Member};
 use crate::leader::problems::About;
 use crate::server::findings::Finding;
 use crate::server::problems;
-use crate::server::{Masters, Polled};
+use crate::server::{Masters, Polled, Repair};
 use crate::timeouts::Wait;
 
 /// How often every server is polled. A round never begins before the previous one has ended.
@@ -271,7 +271,10 @@ async fn poll<M: Member, S: Masters>(
         facts.epoch = context.member.read_linearizable(|state| state.epoch).await.ok();
         actions = roles::decide(group, server, &facts);
     }
-    let actions = actions.unwrap_or_default();
+    let mut actions = actions.unwrap_or_default();
+    let seen = facts.servers.get(address).and_then(|answer| answer.as_ref().ok());
+    let size = seen.filter(|_| group.promotion.is_none()).and_then(|it| backlog::decide(group, it));
+    actions.extend(size.map(|size| Action::Repair(address.clone(), Repair::SizeBacklog(size))));
     let _ = act::run(context, group, actions, &mut Outcome::default()).await;
     let polled = match facts.servers.remove(address) {
         Some(Ok(mut seen)) => {

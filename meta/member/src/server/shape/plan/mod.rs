@@ -12,6 +12,7 @@ use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Machines, Observation, Polled};
 use codis_state::compatibility::Compatibility;
+use codis_state::pairing::is_standby;
 use codis_state::settings::write_acks;
 use codis_state::spares::members;
 use codis_state::{goal, ranges};
@@ -82,7 +83,9 @@ pub(in crate::server) fn plan(
     planner.join(&groups);
     let mut after = planner.after(&groups);
     planner.set(declared, &mut after)?;
-    planner.move_slots(&mut after);
+    if !is_standby(data) {
+        planner.move_slots(&mut after);
+    }
     planner.leave(&groups);
     for group in groups.keys().filter_map(|id| after.groups.get(id)) {
         let (acks, replicas) = (write_acks(&after, group) as usize, group.servers.len() - 1);
@@ -136,7 +139,14 @@ impl<'a> Planner<'a> {
             zone: announced.or(declared).or(known).unwrap_or_default(),
             facts,
             group: grouped.map_or(0, |(id, _)| *id),
-            is_sound: grouped.is_none_or(|(_, it)| it.in_step && it.deposed.is_none() && answers),
+            is_sound: grouped.is_none_or(|(_, it)| {
+                answers
+                    && if is_standby(self.data) {
+                        !it.incomplete
+                    } else {
+                        it.in_step && it.deposed.is_none()
+                    }
+            }),
             is_pinned: self.pin(address) != 0,
             ..Candidate::default()
         }
@@ -340,7 +350,7 @@ impl<'a> Planner<'a> {
                 }) {
                     continue;
                 }
-                if position == 0 && seats.is_some() {
+                if position == 0 && seats.is_some() && !is_standby(data) {
                     self.step(phrase!(StepPromote { group: group.id, server: address }));
                 }
                 self.order_to_leave(address, group.id, (is_listed, seats.is_some()));

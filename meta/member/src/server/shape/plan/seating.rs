@@ -258,6 +258,7 @@ impl<'a> Planner<'a> {
                 && is_quiet
                 && wanted.mode != Mode::Shrink
                 && self.data.sentinels.is_empty()
+                && !codis_state::pairing::is_standby(self.data)
         };
         masters::spread(&mut seats, may_promote);
         self.plan.obstacles.extend(ids.iter().zip(&seats).filter_map(|(id, it)| unfit(*id, it)));

@@ -171,8 +171,15 @@ impl Fleet {
         for _ in 0..1000 {
             let (none, (facts, looks)) = (BTreeSet::new(), self.seen());
             let (data, machines) = (&self.data, &Machines::default());
-            let world =
-                World { data, facts: &facts, looks: &looks, machines, shunned: &none, now: at(0) };
+            let world = World {
+                data,
+                facts: &facts,
+                looks: &looks,
+                machines,
+                shunned: &none,
+                now: at(0),
+                standby: None,
+            };
             let goal = goal::running(data).expect("it is set");
             let next = steps::next(&world, goal, &mut SyncBudget::of(&world));
             if next.steps.is_empty() {
@@ -390,8 +397,15 @@ fn pass(fleet: &Fleet, dead: &str) -> (Vec<Step>, Vec<String>) {
         polled.down_since = Some(at(0));
     }
     let (data, machines) = (&fleet.data, &Machines::default());
-    let world =
-        World { data, facts: &facts, looks: &looks, machines, shunned: &none, now: at(MINUTE_MS) };
+    let world = World {
+        data,
+        facts: &facts,
+        looks: &looks,
+        machines,
+        shunned: &none,
+        now: at(MINUTE_MS),
+        standby: None,
+    };
     let next =
         steps::next(&world, goal::running(data).expect("it is set"), &mut SyncBudget::of(&world));
     (next.steps, next.problems.into_iter().map(|it| it.code).collect())

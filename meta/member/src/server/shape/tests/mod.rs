@@ -103,6 +103,7 @@ impl Product {
             machines: &Machines::default(),
             shunned: &none,
             now: at(ms),
+            standby: None,
         };
         let next = heal::next(&world, &none, &mut SyncBudget::of(&world));
         let used = next.steps.into_iter().map(|step| match step {
@@ -197,7 +198,8 @@ fn a_leaving_master_is_not_succeeded_by_a_replica_that_is_too_small() {
         let leaves = vec![pb::goal::Leave { address: "m1:1".into(), ..Default::default() }];
         let (goal, none) = (pb::Goal { leaves, ..Default::default() }, &BTreeSet::new());
         let (data, facts, looks, machines) = (&data, &facts, &looks, &Machines::default());
-        let world = World { data, facts, looks, machines, shunned: none, now: at(0) };
+        let world =
+            World { data, facts, looks, machines, shunned: none, now: at(0), standby: None };
         let next = super::steps::next(&world, &goal, &mut SyncBudget::of(&world));
         let promoted = next.steps.into_iter().find_map(|step| match step {
             Step::Change(pb::command::Change::GroupPromoteBegin(begin)) => Some(begin.target),

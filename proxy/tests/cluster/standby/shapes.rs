@@ -1,0 +1,87 @@
+//! Plans and spares work at a standby as they do at its primary.
+
+use super::{Bank, Sites, catch_up, client, contents, snapshots};
+use crate::bed::{Bed, info};
+use codis_testbed::{Redis, eventually};
+
+fn addresses(servers: &[Redis]) -> String {
+    Vec::from_iter(servers.iter().map(Redis::address)).join(",")
+}
+
+fn servers_in(bed: &Bed, group: u32) -> Vec<String> {
+    let group = bed.state().groups.remove(&group).unwrap_or_default();
+    group.servers.into_iter().map(|server| server.address).collect()
+}
+
+fn with_keys() -> Sites {
+    let sites = Sites::following([1, 1]);
+    let mut writer = client(&sites.west);
+    (0..300).for_each(|n| drop(writer.run(&format!("SET key:{n} {n}"))));
+    sites
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn both_sites_grow_and_shrink_in_either_role() {
+    let sites = with_keys();
+    let Sites { west, east, .. } = &sites;
+    for (primary, standby) in [(west, east), (east, west)] {
+        let [own, others] = [(); 2].map(|()| [Redis::start(), Redis::start()]);
+        let grow = format!("scale --add {}", addresses(&own));
+        assert!(primary.admin.try_run(&grow).out.contains("the standby needs servers"));
+        standby.admin.run(&format!("scale --add {} --confirm", addresses(&others)));
+        catch_up(standby);
+        let plan = primary.admin.run(&format!("{grow} --confirm"));
+        assert!(plan.contains("the standby receives") && !plan.contains("needs servers"), "{plan}");
+        catch_up(standby);
+        assert_eq!(contents(standby), contents(primary));
+        assert!(others.iter().all(|it| it.client().run("DBSIZE").integer() > 20));
+
+        let shrink = "scale --groups 2 --confirm";
+        assert!(standby.admin.refused(shrink).contains("from its primary"));
+        primary.admin.run(shrink);
+        catch_up(standby);
+        standby.admin.run(shrink);
+        assert!(others.iter().all(|it| info(it, "role") == "master"));
+        standby.admin.run("standby switchover --confirm");
+        catch_up(primary);
+        assert_eq!(contents(standby), contents(primary));
+    }
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_spare_replaces_a_dead_server_of_a_standby_without_the_primarys_help() {
+    let mut sites = with_keys();
+    let (Sites { west, east, .. }, spare) = (&mut sites, Redis::start());
+    catch_up(east);
+    let before = snapshots(west.servers.iter().flatten());
+    east.admin.run("config set replace_after=1s --confirm");
+    east.admin.run(&format!("spare add --addr {}", spare.address()));
+    east.servers[0][0].kill();
+    let wanted = [east.servers[0][1].address(), spare.address()];
+    eventually("the spare has taken its place", || servers_in(east, 1) == wanted);
+    east.servers[0][1].kill();
+    catch_up(east);
+    assert_eq!(contents(east), contents(west));
+    assert_eq!(snapshots(west.servers.iter().flatten()), before);
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn apply_replaces_all_servers_of_a_standbys_group_while_the_primary_writes() {
+    let sites = with_keys();
+    let (Sites { west, east, .. }, new) = (&sites, [Redis::start(), Redis::start()]);
+    let (folder, bank) = (tempfile::tempdir().expect("a folder can be made"), Bank::open(west));
+    let (file, mut text) = (folder.path().join("codis.toml"), east.admin.run("export"));
+    for (old, new) in east.servers[0].iter().zip(&new) {
+        text = text.replace(&old.address(), &new.address());
+    }
+    std::fs::write(&file, text).expect("it can be written");
+    east.admin.run(&format!("apply -f {} --confirm", file.display()));
+    assert!(servers_in(east, 1).iter().all(|address| addresses(&new).contains(address)));
+    let (times, error) = bank.close();
+    assert_eq!(error, None);
+    east.admin.run("standby switchover --confirm");
+    assert_eq!(Bank::transfers_at(east), times.len());
+}
