@@ -72,7 +72,7 @@ bench-moves: ## Compare slot moves with Valkey: keys per second, effect on clien
 bench-backup: ## Compare a backup and a restore with redis-cli --rdb and a server that loads the files; five minutes
 	@scripts/bench-cluster.sh backup
 
-bench-standby: ## Measure a standby's lag, its cost beside a continuous backup, and a switchover; five minutes
+bench-standby: ## Measure a standby's lag, its cost beside a continuous backup, and a switchover; seven minutes
 	@scripts/bench-cluster.sh standby
 
 bench-overload: ## Compare an overloaded Redis with one behind a proxy, for clients that retry; four minutes

@@ -1,5 +1,5 @@
 //! Measures the lag of a standby, what it costs the primary's clients beside a continuous backup,
-//! and how long a switchover holds writes. Prints Markdown tables.
+//! its memory behind a slow link, and how long a switchover holds writes. Prints Markdown tables.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
 use clap::Parser;
@@ -19,6 +19,10 @@ const NICE: i32 = 19;
 const BATCH: u32 = 200;
 const VALUE_BYTES: usize = 64;
 const KEYS: u32 = 100_000;
+
+/// The slow link carries this many bytes at a time, with this pause: about 2 MB/s.
+const SLOW_PIECE_BYTES: usize = 20_000;
+const SLOW_PAUSE: Duration = Duration::from_millis(10);
 
 /// Measures a standby beside a continuous backup, with two groups
 #[derive(Debug, Parser)]
@@ -41,7 +45,10 @@ enum Setup {
     Alone,
     Backup,
     Standby,
+    Both,
 }
+
+const SETUPS: [Setup; 4] = [Setup::Alone, Setup::Backup, Setup::Standby, Setup::Both];
 
 const ROWS: [&str; 7] = [
     "writes per second",
@@ -91,6 +98,14 @@ impl Product {
         }
     }
 
+    fn follow(&self, primary: &Self) {
+        self.give_way();
+        let (there, here) = (primary.relay.address(), self.relay.address());
+        self.cluster
+            .admin
+            .run(&format!("standby follow --primary {there} --advertise {here} --confirm"));
+    }
+
     /// The lag of a `backup` or a `standby`, if it is known.
     fn lag_s(&self, of: &str) -> Option<f64> {
         let status = self.cluster.admin.run(&format!("--json {of} status"));
@@ -114,8 +129,9 @@ fn write(mut client: Client, rate: u32, is_over: &AtomicBool) -> f64 {
             let value: String = (0..VALUE_BYTES).map(|_| rng.alphanumeric()).collect();
             encode(&["SET".to_owned(), format!("key:{}", rng.u32(..KEYS)), value])
         };
-        client.send((0..BATCH).flat_map(set).collect::<Vec<u8>>());
-        if (0..BATCH).filter(|_| client.read() != Value::ok()).count() > 0 {
+        // A former primary closes the connection.
+        let is_sent = client.try_send((0..BATCH).flat_map(set).collect::<Vec<u8>>()).is_ok();
+        if !is_sent || !(0..BATCH).all(|_| client.try_read().is_ok_and(|it| it == Value::ok())) {
             break;
         }
         written += BATCH;
@@ -144,13 +160,12 @@ fn switch_over(primary: &Product, standby: &Product, rate: u32) -> f64 {
         let (writer, mut old, mut new) = (primary.client(), primary.client(), standby.client());
         scope.spawn(|| write(writer, rate, &is_over));
         let last = scope.spawn(move || {
-            let written = std::iter::repeat_with(|| {
-                (old.run("INCR switch"), Instant::now(), sleep(Duration::from_millis(1)))
+            let written = std::iter::from_fn(|| {
+                let reply = old.try_send("INCR switch\r\n").and_then(|()| old.try_read()).ok()?;
+                let written = (reply, Instant::now(), sleep(Duration::from_millis(1)));
+                written.0.error().is_none().then_some(written)
             });
-            written
-                .take_while(|(reply, ..)| reply.error().is_none())
-                .last()
-                .expect("it has written")
+            written.last().expect("it has written")
         });
         let first = scope.spawn(move || {
             let written = std::iter::repeat_with(|| {
@@ -172,15 +187,10 @@ fn switch_over(primary: &Product, standby: &Product, rate: u32) -> f64 {
 fn measure(options: &Options, setup: Setup, switchovers: &mut Vec<f64>) -> [f64; 7] {
     let (primary, store) =
         (Product::start(&options.programs), tempfile::tempdir().expect("a folder"));
-    let standby = (setup == Setup::Standby).then(|| Product::start(&options.programs));
-    if let Some(standby) = &standby {
-        standby.give_way();
-        let (there, here) = (primary.relay.address(), standby.relay.address());
-        standby
-            .cluster
-            .admin
-            .run(&format!("standby follow --primary {there} --advertise {here} --confirm"));
-    } else if setup == Setup::Backup {
+    let standby =
+        matches!(setup, Setup::Standby | Setup::Both).then(|| Product::start(&options.programs));
+    standby.iter().for_each(|standby| standby.follow(&primary));
+    if matches!(setup, Setup::Backup | Setup::Both) {
         let store = store.path().display();
         primary.cluster.admin.run(&format!("backup schedule --to file://{store} --continuous"));
     }
@@ -213,15 +223,36 @@ fn measure(options: &Options, setup: Setup, switchovers: &mut Vec<f64>) -> [f64;
     figures
 }
 
+/// The most memory that the primary's leader has during a first copy over a slow link, in MB.
+fn memory_behind_slow_link(options: &Options, megabytes: u32) -> u64 {
+    let [primary, standby] = [(); 2].map(|()| Product::start(&options.programs));
+    let (mut client, mut value) = (primary.client(), vec![0; 100_000]);
+    for number in 0..megabytes * 10 {
+        fastrand::fill(&mut value);
+        assert_eq!(
+            client.call(&[b"SET", format!("large:{number}").as_bytes(), &value]),
+            Value::ok()
+        );
+    }
+    primary.relay.set_piece(SLOW_PIECE_BYTES);
+    primary.relay.set_delay(SLOW_PAUSE);
+    standby.follow(&primary);
+    let (is_over, leader) = (AtomicBool::new(false), primary.cluster.group.members[0].process());
+    std::thread::scope(|scope| {
+        scope.spawn(|| write(client, options.rate, &is_over));
+        let sample = |_| (sleep(Duration::from_millis(100)), leader.resident_bytes()).1;
+        let most = (0..options.seconds * 20).map(sample).max().unwrap_or(0);
+        is_over.store(true, Relaxed);
+        most / 1_000_000
+    })
+}
+
 fn main() {
     let (options, mut switchovers) = (Options::parse(), Vec::new());
-    let round = |_| {
-        [Setup::Alone, Setup::Backup, Setup::Standby]
-            .map(|it| measure(&options, it, &mut switchovers))
-    };
+    let round = |_| SETUPS.map(|it| measure(&options, it, &mut switchovers));
     let rounds = Vec::from_iter((0..options.rounds).map(round));
     println!("# A standby\n\n{}.\n", describe_machine(&[]));
-    println!("| | alone | continuous backup | standby |\n|---|--:|--:|--:|");
+    println!("| | alone | continuous backup | standby | both |\n|---|--:|--:|--:|--:|");
     for (row, title) in ROWS.iter().enumerate() {
         let cell = |setup: usize| {
             let values = rounds.iter().map(|round| round[setup][row]);
@@ -234,7 +265,16 @@ fn main() {
                 value => format!(" {value:.2} |"),
             }
         };
-        println!("| {title} |{}", (0..3).map(cell).collect::<String>());
+        println!("| {title} |{}", (0..SETUPS.len()).map(cell).collect::<String>());
     }
+    let cpu = |figures: &[f64; 7]| figures[3] + figures[4];
+    let ratios = Vec::from_iter(rounds.iter().map(|[_, backup, _, both]| cpu(both) / cpu(backup)));
+    println!(
+        "\nThe primary's CPU with both, to that with a backup: {ratios:.2?}; the goal is 1.15."
+    );
+    let memory = [50, 500].map(|megabytes| memory_behind_slow_link(&options, megabytes));
+    println!(
+        "\nIts leader's memory behind a slow link, with 50 and 500 MB of data: {memory:?} MB."
+    );
     println!("\nSeconds without writes in each switchover: {switchovers:.2?}; the goal is 2.");
 }

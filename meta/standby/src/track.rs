@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -296,8 +296,10 @@ impl Track {
 
 impl PartialSnapshot {
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<()> {
+        // After a failure, the same bytes come again.
+        self.file.write_all_at(bytes, self.bytes).map_err(StandbyError::journal(&self.folder))?;
         self.bytes += bytes.len() as u64;
-        self.file.write_all(bytes).map_err(StandbyError::journal(&self.folder))
+        Ok(())
     }
 
     /// Puts it on the disk under its final name. That may take long.

@@ -5,10 +5,13 @@
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 /// A reader that is further behind than this would hold a backup up.
 const BEHIND_BYTES_MAX: u64 = 1 << 20;
+
+/// The subscription of a backup ends when this many pieces wait for it.
+const QUEUED_MAX: usize = 256;
 
 /// The streams that a member shares, by the master's address and its replication id.
 #[derive(Default)]
@@ -17,7 +20,7 @@ pub struct Streams(Mutex<BTreeMap<(String, String), Weak<Mutex<Subscribers>>>>);
 struct Subscribers {
     /// The offset before the next byte.
     offset: u64,
-    queues: Vec<UnboundedSender<Vec<u8>>>,
+    queues: Vec<Sender<Vec<u8>>>,
 }
 
 /// The reader's end of a shared stream. Dropping it ends the stream.
@@ -27,7 +30,7 @@ pub struct Publisher(Arc<Mutex<Subscribers>>);
 pub(super) struct Subscription {
     /// The offset before the next byte of the queue.
     pub(super) offset: u64,
-    queue: UnboundedReceiver<Vec<u8>>,
+    queue: Receiver<Vec<u8>>,
 }
 
 impl Streams {
@@ -45,7 +48,7 @@ impl Streams {
         let shared = self.0.lock().get(&(address.to_owned(), id.to_owned()))?.upgrade()?;
         let mut subscribers = shared.lock();
         (subscribers.offset + BEHIND_BYTES_MAX >= offset).then(|| {
-            let (sender, queue) = unbounded_channel();
+            let (sender, queue) = channel(QUEUED_MAX);
             subscribers.queues.push(sender);
             Subscription { offset: subscribers.offset, queue }
         })
@@ -57,7 +60,7 @@ impl Publisher {
     pub fn send(&self, bytes: &[u8]) {
         let mut subscribers = self.0.lock();
         subscribers.offset += bytes.len() as u64;
-        subscribers.queues.retain(|queue| queue.send(bytes.to_vec()).is_ok());
+        subscribers.queues.retain(|queue| queue.try_send(bytes.to_vec()).is_ok());
     }
 }
 

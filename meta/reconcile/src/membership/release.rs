@@ -227,7 +227,7 @@ async fn clean(
             _ => {}
         }
     }
-    if let Some((undo, _)) = backlog::set_aside(connection, &copies).await? {
+    if let Some((undo, _)) = backlog::undo_and_redo(connection, &copies).await? {
         connection.calls(&[undo]).await?;
         report.changes.push(format!("set {} back", backlog::SETTING));
     }

@@ -3,7 +3,7 @@
 use super::copies::Copies;
 use super::settings::{set, setting};
 use super::{CallResult, Client, Request};
-use crate::server::Backlog;
+use crate::server::{Backlog, Observation};
 
 pub(crate) const SETTING: &str = "repl-backlog-size";
 
@@ -24,7 +24,7 @@ pub(super) async fn resize(to: &mut Client, seal: Option<&str>, size: Backlog) -
 }
 
 /// The request that gives a server its own size back, and the one that raises it again.
-pub(crate) async fn set_aside(
+pub(crate) async fn undo_and_redo(
     connection: &mut Client,
     copies: &Copies,
 ) -> CallResult<Option<(Request, Request)>> {
@@ -32,4 +32,15 @@ pub(crate) async fn set_aside(
     let [own, raised] = [size.own, size.set].map(|bytes| bytes.to_string());
     let holds = setting(connection, SETTING).await?.as_ref() == Some(&raised);
     Ok(holds.then(|| (set(SETTING, &own), set(SETTING, &raised))))
+}
+
+/// The same for a server that is in use. Before Redis 7.0, they would empty its backlog.
+pub(super) async fn set_aside(
+    connection: &mut Client,
+    copies: &Copies,
+) -> CallResult<Option<(Request, Request)>> {
+    let Some(requests) = undo_and_redo(connection, copies).await? else { return Ok(None) };
+    let seen = Observation::of_info(&connection.call(&["INFO", "server"]).await?.into_text());
+    let major = seen.version().and_then(|it| it.split('.').next()?.parse::<u32>().ok());
+    Ok((major >= Some(7)).then_some(requests))
 }

@@ -114,8 +114,8 @@ pub(crate) async fn set_aside(
     connection: &mut Client,
     copies: &Copies,
 ) -> CallResult<(Vec<Request>, Vec<Request>)> {
-    let others =
-        stream::set_aside(copies).into_iter().chain(backlog::set_aside(connection, copies).await?);
+    let backlog = backlog::set_aside(connection, copies).await?;
+    let others = stream::set_aside(copies).into_iter().chain(backlog);
     let (mut undo, mut redo): (Vec<_>, Vec<_>) = others.unzip();
     for one in &REPLACED {
         if copies.get(one.mark).is_some() && one.holds(connection).await? {

@@ -23,7 +23,7 @@ use super::watch::position_of;
 use crate::failover::gate::Replaceable;
 use crate::leader::member::{AttemptError, IDLE_MAX, Lost, Member};
 use crate::redis::follow::LeadersPort;
-use crate::server::{Guard, Marks, ProcessAt, ServerError, Servers};
+use crate::server::{Guard, Marks, Observation, ProcessAt, ServerError, Servers};
 
 /// The shortest and the longest time between two choices of the servers for reads.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -47,13 +47,22 @@ pub(super) async fn record(member: &Node, step: Step) -> Result<bool, Lost> {
 pub(super) async fn follow(
     Keeper { context, upstream, .. }: &Keeper,
     group: u32,
-    server: &Replaceable,
+    (server, seen): (&Replaceable, &Observation),
 ) -> Result<Result<(), ServerError>, Lost> {
     let epoch = |state: &pb::State| pairing::is_standby(state).then_some(state.epoch);
-    let guard = Guard::AtMost(context.member.read_linearizable(epoch).await?.ok_or(Lost)?);
-    let password = &upstream.password(group, server.process().address);
+    let epoch = context.member.read_linearizable(epoch).await?.ok_or(Lost)?;
+    let (process @ ProcessAt { address, run_id }, marks) =
+        (server.process(), seen.marks.unwrap_or_default());
+    if marks.fence.max(marks.order) > epoch {
+        // They are of another product, or of a promotion that was not completed.
+        let own = context.servers.only(run_id);
+        let taken = own.take_over(address, !seen.is_master(), Marks::default()).await;
+        let (address, held) = (address.to_owned(), marks.order);
+        return Ok(taken.and(Err(ServerError::Outranked { address, held, order: epoch })));
+    }
+    let password = &upstream.password(group, address);
     let port = LeadersPort { host: &upstream.host, number: upstream.port, password };
-    Ok(context.servers.follow_leader(server.process(), port, guard).await)
+    Ok(context.servers.follow_leader(process, port, Guard::AtMost(epoch)).await)
 }
 
 /// Records the servers for reads, and the layout that they have reached.

@@ -42,6 +42,8 @@ enum Stop {
     Unfit(#[from] Misfit),
     #[error("it loads its data")]
     Loading,
+    #[error("it does not show its keys")]
+    Hidden,
     #[error("it has another process or another master")]
     Changed,
 }
@@ -125,7 +127,7 @@ impl Watcher {
     async fn watch(&self) -> Result<Infallible, Stop> {
         let Keeper { context, upstream, .. } = &*self.keeper;
         let first = inquiry::poll(&context.servers, &self.address).await?;
-        first.marks.ok_or(Stop::Loading)?;
+        first.marks.ok_or(if first.is_loading() { Stop::Loading } else { Stop::Hidden })?;
         let capacity = capacity(&self.address, &first)?;
         // It has its login from a leader, and has been made a master since.
         let has_login = first.labels[1]
@@ -173,7 +175,7 @@ impl Watcher {
         let rule = |facts: &_| gate::replaceable(&state, server, seen, facts);
         let replaceable =
             inquiry::until(context, &mut facts, rule).await?.ok_or(Stop::Changed)??;
-        Ok(act::follow(&self.keeper, self.group, &replaceable).await??)
+        Ok(act::follow(&self.keeper, self.group, (&replaceable, seen)).await??)
     }
 
     /// The position of a replica's data; `None` while it loads.

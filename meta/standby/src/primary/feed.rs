@@ -40,6 +40,9 @@ const HELLO_MAX: Duration = Duration::from_secs(5);
 /// How often the marks check whether every group is being sent.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
+/// The standby asks for a group again within seconds of a failure.
+const UNWANTED_AFTER: Duration = Duration::from_secs(60);
+
 /// What a primary sends to its standby.
 pub type Supplies = Pin<Box<dyn Stream<Item = std::result::Result<Supply, Status>> + Send>>;
 
@@ -47,6 +50,7 @@ pub type Supplies = Pin<Box<dyn Stream<Item = std::result::Result<Supply, Status
 struct Request {
     task: AbortHandle,
     received: watch::Sender<Received>,
+    last_served: Instant,
 }
 
 /// What the tasks of one stream share.
@@ -142,14 +146,16 @@ impl Feed {
     async fn take(self: &Arc<Self>, mut demands: Streaming<Demand>) {
         let (mut tasks, mut requests) = (JoinSet::new(), BTreeMap::<u32, Request>::new());
         while let Ok(Some(demand)) = demands.message().await {
-            requests.retain(|_, request| !request.task.is_finished());
+            for request in requests.values_mut().filter(|it| !it.task.is_finished()) {
+                request.last_served = Instant::now();
+            }
             match demand.what {
                 Some(demand::What::Want(want)) => {
                     let (group, received) = (want.group, watch::Sender::default());
                     requests.remove(&group).inspect(|request| request.task.abort());
                     self.sent.lock().remove(&group);
                     let task = tasks.spawn(group::send(Arc::clone(self), want, received.clone()));
-                    requests.insert(group, Request { task, received });
+                    requests.insert(group, Request { task, received, last_served: Instant::now() });
                 }
                 Some(demand::What::Progress(progress)) => self.take_progress(progress, &requests),
                 Some(demand::What::Hello(_)) | None => {}
@@ -163,7 +169,8 @@ impl Feed {
         if !progress.received.is_empty() && context.spool.is_tight() {
             // The groups that the standby does not take must leave the room to the others.
             let recordings = context.recordings.lock();
-            let unwanted = recordings.iter().filter(|(group, _)| !requests.contains_key(group));
+            let since = |group| requests.get(group).map_or(self.began, |it| it.last_served);
+            let unwanted = recordings.iter().filter(|it| since(it.0).elapsed() > UNWANTED_AFTER);
             unwanted.for_each(|(_, recording)| recording.stop());
         }
         for (group, received) in std::mem::take(&mut progress.received) {

@@ -85,3 +85,27 @@ fn apply_replaces_all_servers_of_a_standbys_group_while_the_primary_writes() {
     east.admin.run("standby switchover --confirm");
     assert_eq!(Bank::transfers_at(east), times.len());
 }
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_server_with_the_marks_of_another_product_is_fed_and_can_be_promoted() {
+    let mut sites = with_keys();
+    let (Sites { west, east, .. }, used) = (&mut sites, Redis::start());
+    let other = crate::bed::patient(
+        vec![codis_testbed::MemberOptions::alone(&crate::bed::meta())],
+        &crate::bed::meta().with_file_name("codis-admin"),
+        "",
+    );
+    // Each of these changes raises its epoch.
+    for n in 0..east.state().epoch + 20 {
+        other.admin.run(&format!("user set reader{n} off"));
+    }
+    other.add_group(1, &[used.address()], 0..=1023);
+    drop(other);
+    east.admin.run(&format!("group add --gid 1 --addr {}", used.address()));
+    eventually("it is fed", || used.client().run("DBSIZE").integer() > 50);
+    east.servers[0].iter_mut().for_each(Redis::kill);
+    catch_up(east);
+    east.admin.run("standby promote --force --confirm");
+    assert_eq!(contents(east), contents(west));
+}

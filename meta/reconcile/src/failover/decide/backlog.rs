@@ -34,11 +34,13 @@ pub(crate) fn decide(group: &Group, seen: &Observation) -> Option<Backlog> {
         None if group.needs_backlog => without_release_0_5(present),
         None => present,
     };
-    let set = own.max(if group.needs_backlog { room(seen) } else { 0 });
-    // Free memory changes all the time.
-    let is_near = raised.is_some() && (present..2 * present).contains(&set);
+    let wanted = own.max(if group.needs_backlog { room(seen) } else { 0 });
+    // Free memory changes all the time, and before Redis 7.0 each change empties the backlog.
+    let is_near = own < present.min(wanted) && (present / MIB * MIB..2 * present).contains(&wanted);
+    let size = Backlog { own, set: if is_near { present } else { wanted } };
+    let is_so = size == raised.unwrap_or(Backlog { own: present, set: present });
     let can_undo = !seen.has(Finding::NoUsers) && !seen.has(Finding::NoConfig);
-    (set != present && !is_near && can_undo && seen.marks.is_some()).then_some(Backlog { own, set })
+    (!is_so && can_undo && seen.marks.is_some()).then_some(size)
 }
 
 #[cfg(test)]
@@ -52,6 +54,7 @@ mod tests {
         for (needs_backlog, present, raised_to, limit, wanted) in [
             (true, 10 * MIB, 0, 0, Some(64)),
             (true, of_release_0_5, 0, 0, Some(64)),
+            (true, of_release_0_5, 0, 410, Some(20)),
             (true, 64 * MIB, 64, 0, None),
             (true, 64 * MIB, 64, 410, Some(20)),
             (true, 20 * MIB, 20, 600, None),
@@ -67,12 +70,9 @@ mod tests {
             let backlog = Some(Backlog { own: 10 * MIB, set: raised_to * MIB });
             let marks = Some(Marks::default());
             let seen = Observation { backlog, marks, ..Observation::with_fields(&fields) };
-            let wanted = wanted.map(|mib| Backlog { own: 10 * MIB, set: mib * MIB });
-            assert_eq!(
-                decide(&Group { needs_backlog, ..Group::default() }, &seen),
-                wanted,
-                "{fields}"
-            );
+            let size = decide(&Group { needs_backlog, ..Group::default() }, &seen);
+            let size = size.map(|it| (it.own, it.set / MIB));
+            assert_eq!(size, wanted.map(|mib| (10 * MIB, mib)), "{fields}");
         }
     }
 }
