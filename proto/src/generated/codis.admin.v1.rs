@@ -752,6 +752,9 @@ pub struct Group {
     /// How many replicas must confirm a write before the client gets its reply.
     #[prost(uint32, tag = "8")]
     pub write_acks: u32,
+    /// All its servers follow the leader of a standby. The first one serves the reads.
+    #[prost(bool, tag = "9")]
+    pub is_of_standby: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Server {

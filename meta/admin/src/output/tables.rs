@@ -179,7 +179,10 @@ fn servers(groups: &[api::Group], advice: &str) -> String {
         for (place, server) in group.servers.iter().enumerate() {
             let first = |text: u32| if place == 0 { text.to_string() } else { String::new() };
             let facts = server.facts.clone().unwrap_or_default();
-            let (state, good) = server_state(server, master.filter(|_| place > 0), advice);
+            let (state, good) = match group.is_of_standby {
+                true => copy_state(server),
+                false => server_state(server, master.filter(|_| place > 0), advice),
+            };
             let if_seen = |text| if facts.role.is_empty() { "?".to_owned() } else { text };
             let mut name = server.addr.clone();
             if !server.datacenter.is_empty() {
@@ -222,6 +225,22 @@ pub(crate) fn groups(groups: &[api::Group]) -> String {
         }
     }
     text
+}
+
+/// The state of a standby's server, and whether it is as expected.
+fn copy_state(server: &api::Server) -> (String, bool) {
+    match &server.facts {
+        Some(facts)
+            if facts.error.is_empty() && !facts.sync_in_progress && !facts.master_link_up =>
+        {
+            ("not fed by the leader".to_owned(), false)
+        }
+        facts => {
+            let facts = facts.clone().map(|facts| api::ServerFacts { lag_ms: 0, ..facts });
+            let leader = facts.as_ref().map(|facts| facts.master_addr.clone()).unwrap_or_default();
+            server_state(&api::Server { facts, ..Default::default() }, Some(&leader), "")
+        }
+    }
 }
 
 /// The state of a server, and whether it is as expected. `master` is the server that it should

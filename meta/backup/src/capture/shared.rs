@@ -15,7 +15,9 @@ const QUEUED_MAX: usize = 256;
 
 /// The streams that a member shares, by the master's address and its replication id.
 #[derive(Default)]
-pub struct Streams(Mutex<BTreeMap<(String, String), Weak<Mutex<Subscribers>>>>);
+pub struct Streams(Mutex<BTreeMap<(String, String), Shared>>);
+
+type Shared = Weak<Mutex<Subscribers>>;
 
 struct Subscribers {
     /// The offset before the next byte.

@@ -74,9 +74,11 @@ impl Source {
 
     async fn ended(self, context: &Context) {
         let mut standing = context.node.standing();
+        let deposed =
+            async { drop(standing.wait_for(|it| !it.leads || it.term != self.term).await) };
         tokio::select! {
             _ = context.until(|state| !self.holds(state)) => {}
-            () = async { drop(standing.wait_for(|it| !it.leads || it.term != self.term).await) } => {}
+            () = deposed => {}
         }
     }
 }

@@ -59,6 +59,9 @@ fn a_standby_serves_the_primarys_data_scripts_and_users_and_refuses_writes() {
         assert_eq!(metric_sum(&page, "codis_meta_standby_connected"), 1.0);
         assert!(metric_sum(&page, "codis_meta_standby_lag_seconds") > 0.0);
     }
+    eventually("its servers are shown as well", || {
+        east.admin.run("group list").matches(" ok ").count() == 4
+    });
     // Both sites count on without messages.
     sites.cut(true);
     for bed in [west, east] {

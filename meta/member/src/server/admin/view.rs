@@ -39,6 +39,7 @@ fn group(group: &pb::Group, slots: u32, facts: &Facts, syncs: &problems::Syncs<'
     let mut shown = api::Group {
         gid: group.id,
         slots,
+        is_of_standby: syncs.is_standby,
         promotion: group.promotion.clone(),
         promotion_failure: group.promotion_failure.clone(),
         promotion_failure_unix_ms: group.promotion_failure_unix_ms,
