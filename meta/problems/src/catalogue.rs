@@ -1077,8 +1077,10 @@ table! { (Severity, Effect, Remedy);
         "组 {group} 的 {server} 在提升后会淘汰键或拒绝写入：它使用了 {used} 字节，而 maxmemory 为 {max}。请调高该值";
     StandbyIncomplete { groups, member } Risk Errors None
         "no server of these groups has the standby's newest moment, so it cannot take over: {groups}. They \
-         can get it from the primary, or from member {member}, which has received it"
-        "这些组中没有服务器持有备用站点的最新时刻，因此它无法接管：{groups}。它们可以从主站点或收到该时刻的成员 {member} 获得它";
+         can get it from the primary, or perhaps from member {member}, if that is not the leader. Otherwise, \
+         `codis-admin standby promote --force --partial` takes the data that they have"
+        "这些组中没有服务器持有备用站点的最新时刻，因此它无法接管：{groups}。它们可以从主站点获取；若成员 {member} 不是领导者，\
+         也可能从它获取。否则，`codis-admin standby promote --force --partial` 会使用它们现有的数据";
     StandbyBackupsPaused { url } Risk None ListBackups
         "a standby makes no backups, so none reaches {url}. Schedule them at the primary too"
         "备用站点不做备份，因此没有备份写入 {url}。请同时在主站点安排备份";
@@ -1087,9 +1089,9 @@ table! { (Severity, Effect, Remedy);
         "{setting} 在主站点为 {primary}，而在备用站点为 {standby}";
     StandbyLacksReplicas { group, count, wanted } Risk None None
         "group {group} of the standby could confirm no write after a promotion: write_acks is {wanted}, and its number \
-         of replicas would be {count}. Add servers with `codis-admin group add`"
-        "备用站点的组 {group} 在提升后无法确认任何写入：write_acks 为 {wanted}，而副本数将为 {count}。请用 \
-         `codis-admin group add` 添加服务器";
+         of replicas would be {count}. Start its servers, or add some with `codis-admin group add`"
+        "备用站点的组 {group} 在提升后无法确认任何写入：write_acks 为 {wanted}，而副本数将为 {count}。请启动其服务器，\
+         或用 `codis-admin group add` 添加服务器";
     SwitchoverWaits { reason } Outage WriteErrors None
         "the switchover is not over here, and perhaps neither site takes writes: {reason}. If the other site is gone \
          or cannot take over, run `codis-admin standby promote --force`"

@@ -100,6 +100,16 @@ impl Standby {
         Some(status)
     }
 
+    /// Whether a group with slots would have no data without a server, and the link is down.
+    #[must_use]
+    pub fn is_last_copy(&self, state: &pb::State, group: u32, address: &str) -> bool {
+        let Some(Mirrored { in_step, .. }) = self.mirrored(state) else { return false };
+        let servers = state.groups.get(&group).into_iter().flat_map(|group| &group.servers);
+        servers.map(|it| &it.address).filter(|it| in_step.contains(*it)).eq([address])
+            && pairing::owners(state).contains(&group)
+            && self.status(state).is_some_and(|status| !status.connected)
+    }
+
     /// `None` unless the product is a standby.
     #[must_use]
     pub fn mirrored(&self, state: &pb::State) -> Option<Mirrored> {

@@ -80,7 +80,7 @@ pub(crate) enum GroupCommand {
         /// The server
         #[arg(long, value_parser = codis_service::address::plain)]
         addr: String,
-        /// Remove it although keys that have moved away are not safe at their new group yet
+        /// Remove it although moved keys are not safe yet, or it has a standby's only copy
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -106,6 +106,8 @@ pub struct View {
     restore_id_last: u64,
     /// See `State.terms_before`. `None` while a leader may follow that knows no timelines.
     terms_before: Option<u64>,
+    /// The moment at which it has taken over from its primary; 0 if it never has.
+    promoted_ms: u64,
 }
 
 /// Why a backup would have a half-restored product.
@@ -132,6 +134,7 @@ impl View {
             restore: restore_in_the_way(state),
             restore_id_last: state.restore_id_last,
             terms_before: (state.version >= V6).then_some(state.terms_before),
+            promoted_ms: state.pairing.iter().flat_map(|it| &it.moment).map(|it| it.unix_ms).sum(),
         }
     }
 

@@ -132,7 +132,10 @@ impl TrackKeeper<'_> {
             let restart =
                 Flush { unix_ms: moment::now(), restart_of: Some(group), ..Flush::default() };
             self.flushes.extend(track.flushes.iter().map(|(_, flush)| *flush));
-            self.flushes.extend((id != track.id).then_some(restart));
+            // Switchovers change the id too.
+            let promoted_ms = run.shared.view().promoted_ms;
+            let was_standby = run.stored.borrow().iter().any(|last| last.unix_ms < promoted_ms);
+            self.flushes.extend((id != track.id && !was_standby).then_some(restart));
             run.log.lock().end(group);
         }
         self.begin().await

@@ -95,12 +95,13 @@ impl Backups {
     }
 
     /// What the state says, and what this leader knows besides.
-    pub(super) fn status(&self, stored: pb::Backups) -> api::BackupStatus {
+    pub(super) fn status(&self, data: &pb::State) -> api::BackupStatus {
+        let stored = data.backups.clone().unwrap_or_default();
         let keeper = self.keeper.lock();
         let keeper = keeper.as_ref();
         // A time in the future must not look like the present.
         let age = |time: u64| unix_ms().abs_diff(time);
-        let continuous = stored.schedule.as_ref().filter(|schedule| schedule.continuous);
+        let continuous = stored.schedule.as_ref().filter(|it| it.continuous && !is_standby(data));
         let newest = |schedule: &pb::BackupSchedule| {
             let base = stored.last_scheduled.as_ref().map(|last| last.unix_ms);
             keeper.and_then(Keeper::newest_ms).max(base).unwrap_or(schedule.since_unix_ms)

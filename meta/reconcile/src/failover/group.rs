@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_conventions::reserved::StandbyLabel;
 use codis_proto::meta::v1 as pb;
 use codis_service::names::is_name;
 use codis_state::barrier;
@@ -24,6 +25,8 @@ pub(crate) enum Authority {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Group {
     pub(crate) id: u32,
+    /// The cluster id of the product.
+    pub(crate) cluster: u64,
     pub(crate) master: pb::Server,
     pub(crate) replicas: Vec<pb::Server>,
     pub(crate) promotion: Option<pb::Promotion>,
@@ -69,6 +72,7 @@ impl Group {
         let time = |setting| Duration::from_micros(settings::number(state, setting));
         Some(Group {
             id,
+            cluster: state.cluster,
             master: master.clone(),
             replicas: replicas.to_vec(),
             promotion: group.promotion.clone(),
@@ -104,6 +108,12 @@ impl Group {
             (false, true) => Authority::Operator,
             (false, false) => Authority::Leader,
         }
+    }
+
+    /// Whether a server has missed the promotion of this standby, and has only its copy.
+    pub(crate) fn has_left_behind(&self, server: &pb::Server, seen: &Observation) -> bool {
+        let label = Some(StandbyLabel { cluster: self.cluster, group: self.id });
+        server.has_followed && seen.labels[0] == label
     }
 
     /// Whether the master has been restarted since it got that role.

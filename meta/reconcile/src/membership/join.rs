@@ -3,7 +3,7 @@
 use codis_conventions::shell::word;
 use codis_problems::{Problem, Reason, problem};
 use codis_proto::meta::v1 as pb;
-use codis_state::identity;
+use codis_state::{identity, pairing};
 
 use crate::failover::decide::roles::foreign;
 use crate::failover::inquiry;
@@ -34,6 +34,7 @@ pub struct Fit {
 struct NewGroup {
     master: Option<String>,
     epoch: u64,
+    is_standby: bool,
 }
 
 /// See [`crate::Operations::check_new_server`].
@@ -44,7 +45,7 @@ pub(crate) async fn new_server<M: Member>(
 ) -> OperationResult<Fit> {
     let address = addr.to_owned();
     let place = context.member.read_linearizable(move |state| place(state, gid, &address)).await?;
-    let Some(NewGroup { master, epoch }) = place else {
+    let Some(NewGroup { master, epoch, is_standby }) = place else {
         // The state itself has the answer: a refusal, or for a retry the result of the first
         // attempt.
         return Ok(Fit::default());
@@ -57,7 +58,7 @@ pub(crate) async fn new_server<M: Member>(
     let databases = context.servers.databases(addr).await?;
     let notes = match master {
         None => first(addr, gid, &seen, databases, epoch)?,
-        Some(master) => further(context, addr, &seen, databases, &master).await?,
+        Some(master) => further(context, addr, &seen, databases, (&master, is_standby)).await?,
     };
     let notes = notes.into_iter().chain(remarks_on(addr, gid, &seen.findings)).chain(of_commands);
     let notes = notes.chain(rewrite(&context.servers, addr, &seen).await).collect();
@@ -102,7 +103,8 @@ fn place(state: &pb::State, gid: u32, addr: &str) -> Option<NewGroup> {
         return None;
     }
     let master = state.groups.get(&gid)?.servers.first();
-    Some(NewGroup { master: master.map(|server| server.address.clone()), epoch: state.epoch })
+    let (master, is_standby) = (master.map(|it| it.address.clone()), pairing::is_standby(state));
+    Some(NewGroup { master, epoch: state.epoch, is_standby })
 }
 
 fn refuse_unfit(addr: &str, gid: u32, seen: &Observation) -> Result<(), Unfit> {
@@ -153,7 +155,7 @@ async fn further<M: Member, S: Servers>(
     addr: &str,
     seen: &Observation,
     databases: Option<u32>,
-    master: &str,
+    (master, is_standby): (&str, bool),
 ) -> Result<Vec<Problem>, Unfit> {
     // The master may be down, which may be the reason why a server is added.
     let of = context.servers.observe(master).await.ok();
@@ -164,6 +166,10 @@ async fn further<M: Member, S: Servers>(
     refuse_fewer_databases(context, addr, databases, master).await?;
     let is_newer = of.as_ref().is_some_and(|of| !versions::can_follow(of, seen));
     let newer = is_newer.then(|| problem!(ServerNewer { server: addr, master }));
+    if is_standby && (seen.is_master() || seen.labels[1].is_some()) {
+        // The leader makes it follow, or `status` says why not.
+        return Ok(Vec::from_iter(newer));
+    }
     Ok(role_notes(addr, seen, (master, of.as_ref()))?.into_iter().chain(newer).collect())
 }
 

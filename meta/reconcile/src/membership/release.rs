@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use codis_client::Value;
 use codis_conventions::library::original;
-use codis_conventions::reserved::{KEPT_KEYS, RESERVED_KEYS};
+use codis_conventions::reserved::{KEPT_KEYS, RESERVED_KEYS, StandbyLabel};
 use codis_conventions::text::count;
 use codis_problems::{Notes as _, problem};
 use codis_proto::admin::v1::{self as api, ReleasedServer};
@@ -175,6 +175,13 @@ async fn reset_login(
     servers: &RedisServers,
     server: &mut ReleasingServer,
 ) -> CallResult<()> {
+    let password = setting(connection, "masterauth").await?.unwrap_or_default();
+    if !server.seen.is_master() && StandbyLabel::parse(&password).is_some() {
+        connection.call(&["REPLICAOF", "NO", "ONE"]).await?;
+        server.seen = Observation::of_info(&connection.call(&["INFO"]).await?.into_text());
+        server.report.master_addr.clear();
+        server.report.changes.push("detached it from the standby's leader".to_owned());
+    }
     let mut copies = Copies::read(connection, servers.seal()).await?;
     let has_login = setting(connection, "masteruser").await?.as_deref() == Some(LOGIN_USER);
     let has = |name: &str| copies.get(name).is_some();

@@ -7,7 +7,7 @@ use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::demand::Progress;
 use codis_reconcile::standby::{Condition, Facts, Misfit, servers_of, shortfall};
 use codis_state::pairing::{self, settings};
-use codis_state::settings::lacking_replicas;
+use codis_state::settings::write_acks;
 
 use super::Session;
 use super::journal::{GroupCopy, Model};
@@ -132,10 +132,14 @@ impl Session {
                     .filter_map(|it| of_server(&model, &port, group.id, &it.address)),
             );
         }
-        let lacks = |(group, count, wanted): (u32, u32, u32)| {
-            problem!(StandbyLacksReplicas { group, count, wanted })
-        };
-        status.problems.extend(lacking_replicas(state).map(lacks));
+        for group in pairing::owners(state).iter().filter_map(|id| state.groups.get(id)) {
+            let is_known = reached.is_some() && model.has_asked(state, group.id);
+            let usable = model.in_step(state, group.id).filter(|(_, it)| it.takes_data()).count();
+            let count = if is_known { usable } else { group.servers.len() }.saturating_sub(1);
+            let (group, wanted) = (group.id, write_acks(state, group) as usize);
+            let lacks = || problem!(StandbyLacksReplicas { group, count, wanted });
+            status.problems.extend((count < wanted).then(lacks));
+        }
         let schedule = state.backups.iter().filter_map(|backups| backups.schedule.as_ref());
         let primary = model.journal.primary_settings.as_ref();
         if status.connected

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
-use super::{Source, group, history};
+use super::{Recording, Source, group, history};
 use crate::context::Context;
 use crate::{Result, Standby, StandbyError};
 
@@ -65,7 +65,7 @@ pub(super) struct Feed {
     pub(super) writes: mpsc::Sender<What>,
     pub(super) snapshots: mpsc::Sender<What>,
     pub(super) snapshot_turns: Semaphore,
-    /// How far each group has been sent, if it needs no more of a snapshot.
+    /// Where each group that is being sent has begun, if it needs no more of a snapshot.
     pub(super) sent: Mutex<BTreeMap<u32, pb::StreamPosition>>,
     /// Why the last cut has failed; empty if it has not.
     problem: Mutex<String>,
@@ -265,8 +265,14 @@ impl Feed {
     async fn cut(&self) -> Result<(pb::Moment, Instant, Arc<pb::State>)> {
         let state = self.context.state();
         let loss_id_last = Some(state.loss_id_last);
-        // Groups without slots have no writes of clients, so any position is one of the moment.
-        let others = self.sent.lock().clone();
+        // Groups without slots have no writes of clients, but may have deleted leftovers.
+        let mut others = self.sent.lock().clone();
+        for (group, sent) in &mut others {
+            let recording = Recording::of(&self.context, self.source, *group);
+            let end = recording.map(|it| it.contents.lock().writes.track.end());
+            let end = end.filter(|end| end.replication_id == sent.replication_id);
+            sent.offset = sent.offset.max(end.map_or(0, |end| end.offset));
+        }
         let last = self.moment.lock().clone();
         if let Some(moment) = last {
             history::check_drained(&state, &moment, |group| others.contains_key(&group))?;

@@ -258,11 +258,7 @@ impl<'a> Sender<'a> {
             };
             let piece = self.next(recording, take).await?;
             end.offset += piece.data.len() as u64;
-            let is_partial = piece.is_partial;
             let _ = self.feed.writes.send(self.message(What::Writes(compressed(piece)))).await;
-            if let Some(sent) = self.feed.sent.lock().get_mut(&group).filter(|_| !is_partial) {
-                sent.offset = sent.offset.max(end.offset);
-            }
             let start = Start { position: Some(end.clone()), floor: end.offset, partial_bytes: 0 };
             self.assume(|received| received.writes = Some(start));
         }

@@ -37,6 +37,26 @@ pub fn layout_of(before: &pb::State, after: &pb::State) -> pb::Layout {
     pb::Layout { slots: before.slots.iter().zip(&after.slots).map(slot).collect(), placement }
 }
 
+/// The layout of a moment at a standby. A group that is not part of the moment has not got the
+/// primary's deletions, so it keeps leftovers of the slots that it had.
+#[must_use]
+pub fn layout_at(data: &pb::State, moment: &pb::Moment, primary: &pb::Layout) -> pb::Layout {
+    let pending = data.pairing.as_ref().and_then(|pairing| pairing.pending.as_ref());
+    let has_copy = |group: u32| {
+        data.pairing.iter().flat_map(|it| &it.moment).any(|it| it.positions.contains_key(&group))
+    };
+    let mut layout = primary.clone();
+    for (slot, own) in layout.slots.iter_mut().zip(pending.map_or(&data.slots, |it| &it.slots)) {
+        for group in own.leftovers_at.iter().copied().chain([own.group]) {
+            let is_behind = has_copy(group) && !moment.positions.contains_key(&group);
+            if is_behind && ![0, group].contains(&slot.group) {
+                slots::note_leftovers(slot, group);
+            }
+        }
+    }
+    layout
+}
+
 /// The groups that have slots at the standby's newest moment.
 #[must_use]
 pub fn owners(data: &pb::State) -> BTreeSet<u32> {

@@ -22,7 +22,7 @@ use crate::operations::{self, Scope, Wanted};
 use crate::refusal::Refusal;
 use crate::{groups, identity, sync, text, version};
 
-pub use mirror::{held, layout_of, owners};
+pub use mirror::{held, layout_at, layout_of, owners};
 pub(crate) use mirror::{is_changing, lose_reader};
 use roles::{Event, Role, SWITCHOVER_GENERATIONS};
 
@@ -355,7 +355,8 @@ fn promoted(data: &mut pb::State, step: &Promoted) -> Result<(), Refusal> {
     for address in step.masters.keys() {
         mirror::put_first(data, address)?;
     }
-    let epoch = data.epoch + 1;
+    // The masters then have all that a server can have which has missed the promotion.
+    let (epoch, covers_all) = (data.epoch + 1, step.is_exact && data.version >= version::V6);
     for group in data.groups.values_mut() {
         (group.failover_epoch, group.stranded) = (epoch, false);
         group.sweeps.clear();
@@ -371,7 +372,7 @@ fn promoted(data: &mut pb::State, step: &Promoted) -> Result<(), Refusal> {
                 incomplete: position > 0 && server.incomplete,
                 announces: server.announces,
                 in_step,
-                has_followed: in_step,
+                has_followed: in_step || covers_all && position > 0 && run.is_none(),
                 address,
                 datacenter,
                 replica_reads,

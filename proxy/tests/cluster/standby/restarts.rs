@@ -1,7 +1,7 @@
 //! Restarts of servers and whole sites.
 
-use super::{Sites, catch_up, client, contents, status};
-use crate::bed::Bed;
+use super::{Sites, catch_up, client, contents, has_problem, status};
+use crate::bed::{Bed, key_of};
 use codis_testbed::{Redis, Value, eventually};
 
 fn write_all(site: &Bed, value: &str) {
@@ -126,4 +126,31 @@ fn a_server_that_restarts_from_the_file_of_its_sync_follows_again() {
     write_all(west, "new");
     catch_up(east);
     assert_eq!(contents(east), contents(west));
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn servers_that_miss_a_switchover_follow_again_at_both_sites() {
+    let mut sites = Sites::following([1, 1]);
+    let Sites { west, east, .. } = &mut sites;
+    client(west).call(&["MSET", &key_of(1), "a", &key_of(999), "b"]);
+    catch_up(east);
+    let saved = west.servers[0][1].snapshot();
+    west.servers[0][1].kill();
+    east.servers[0][1].kill();
+    east.servers[1][1].process().freeze();
+
+    west.admin.run("group write-acks --gid 2 --replicas 1");
+    eventually("it could confirm no write", || has_problem(east, "StandbyLacksReplicas"));
+    assert!(east.admin.refused("standby switchover --confirm").contains("confirm no write"));
+    west.admin.run("group write-acks --gid 2 --default");
+    catch_up(east);
+    east.admin.run("standby switchover --confirm");
+    west.servers[0][1].restart_with(Some(&saved));
+    east.servers[0][1].restart();
+    east.servers[1][1].process().thaw();
+    client(east).call(&["MSET", &key_of(1), "c", &key_of(999), "d"]);
+    super::await_replicas(east);
+    let has_it = || west.servers[0][1].client().call(&["GET", &key_of(1)]) == Value::bulk("c");
+    eventually("the former replica follows", has_it);
 }

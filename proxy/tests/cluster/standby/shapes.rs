@@ -109,3 +109,40 @@ fn a_server_with_the_marks_of_another_product_is_fed_and_can_be_promoted() {
     east.admin.run("standby promote --force --confirm");
     assert_eq!(contents(east), contents(west));
 }
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_group_that_the_primary_has_removed_loses_its_old_keys_after_a_switchover() {
+    let sites = with_keys();
+    let Sites { west, east, .. } = &sites;
+    catch_up(east);
+    sites.cut(true);
+    west.admin.run("scale --groups 1 --confirm");
+    client(west).run("FLUSHALL");
+    sites.cut(false);
+    catch_up(east);
+    east.admin.run("standby switchover --confirm");
+    east.admin.run("slots rebalance --confirm --wait");
+    eventually("no key is left", || client(east).run("DBSIZE").integer() == 0);
+    assert!(east.servers[1].iter().all(|it| it.client().run("KEYS key:*").items().is_empty()));
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_standby_without_its_primary_keeps_the_last_copy_of_a_group() {
+    let sites = with_keys();
+    let (east, empty) = (&sites.east, Redis::start());
+    catch_up(east);
+    sites.cut(true);
+    eventually("it is cut off", || super::status(east)["connected"] != true);
+    let [first, second] = east.servers[0].each_ref().map(Redis::address);
+    east.admin.run(&format!("group del --gid 1 --addr {second} --confirm"));
+    assert!(
+        !east.admin.run(&format!("group add --gid 1 --addr {}", empty.address())).contains("sync")
+    );
+    let remove = format!("group del --gid 1 --addr {first} --confirm");
+    eventually("it may leave", || east.admin.try_run(&remove).code == Some(0));
+    assert!(empty.client().run("DBSIZE").integer() > 50);
+    east.admin.run(&format!("group release --addr {first} --confirm"));
+    assert_eq!(info(&east.servers[0][0], "role"), "master");
+}

@@ -44,6 +44,7 @@ pub(super) async fn requested(
     }
     settings::refuse_without_replicas(serving, &change).await?;
     if let (Change::ServerRemove(removal), false) = (&change, request.force) {
+        super::standby::refuse_removal(serving, removal.clone()).await?;
         old_copies::refuse_removal(serving, removal, deadline::of_change(&metadata)).await?;
     }
     with(serving, &metadata, request.call, change).await

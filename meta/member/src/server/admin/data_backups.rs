@@ -111,8 +111,8 @@ pub(super) async fn get(
     serving: &Serving,
     _: Request<api::GetBackupsRequest>,
 ) -> Result<api::BackupStatus, Status> {
-    let stored = serving.node.read(|state| state.data().backups.clone()).await?;
-    Ok(serving.backups.status(stored.unwrap_or_default()))
+    let backups = std::sync::Arc::clone(&serving.backups);
+    Ok(serving.node.read(move |state| backups.status(state.data())).await?)
 }
 
 /// The problem of the schedule, if it has one.

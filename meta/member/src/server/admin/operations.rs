@@ -79,7 +79,7 @@ impl LeaderFacts {
     }
 
     fn backup(&self, data: &pb::State) -> Option<api::BackupWork> {
-        self.backups.status(data.backups.clone()?).ordered
+        self.backups.status(data).ordered
     }
 
     fn progress(&self, data: &pb::State, operation: &Operation) -> Option<Phrase> {

@@ -54,3 +54,20 @@ pub(super) async fn change(
     }
     get(serving, Request::new(api::GetStandbyRequest {})).await
 }
+
+/// Refuses to take a group's last copy from a standby that cannot get another one now.
+pub(super) async fn refuse_removal(
+    serving: &Serving,
+    codis_proto::meta::v1::ServerRemove { group, address }: codis_proto::meta::v1::ServerRemove,
+) -> Result<(), Status> {
+    let (standby, address) = (serving.standby.clone(), server_address(&address).unwrap_or(address));
+    let own = address.clone();
+    let is_last = serving.node.read_stale(move |it| standby.is_last_copy(it.data(), group, &own));
+    if !is_last.await? {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "{address} has the standby's only copy of group {group}, and the primary is not connected: \
+         wait until another server has it, or use --force"
+    )))
+}

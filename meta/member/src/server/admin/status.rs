@@ -79,7 +79,7 @@ async fn of(
                 fence_epoch: data.fence_epoch,
                 moves: Some(view::moves(data, moves, &verdicts)),
                 upgrade: Some(upgrade.progress(data)),
-                backups: data.backups.clone().map(|stored| backups.status(stored)),
+                backups: data.backups.as_ref().map(|_| backups.status(data)),
                 spares: super::shape::spares(data, &shape.spares),
                 manual_failover: settings::number(data, Setting::FailoverAfter) == 0,
                 losses: Some(api::Losses { losses }),

@@ -100,8 +100,13 @@ async fn write_member(page: &mut Page, serving: &Serving) -> Result<(), Gone> {
         let standby = serving.standby.clone();
         let standby = serving.node.read_stale(move |state| standby.status(state.data())).await?;
         write_standby(page, standby.as_ref());
-        let stored = serving.node.read_stale(|state| state.data().backups.clone()).await?;
-        write_backups(page, &serving.backups.status(stored.unwrap_or_default()));
+        let backups = std::sync::Arc::clone(&serving.backups);
+        let mut status = serving.node.read_stale(move |state| backups.status(state.data())).await?;
+        if standby.is_some_and(|it| it.phase() == codis_proto::meta::v1::pairing::Phase::Standby) {
+            // None is due until it takes over.
+            status.stored.iter_mut().for_each(|stored| stored.schedule = None);
+        }
+        write_backups(page, &status);
     }
     Ok(())
 }

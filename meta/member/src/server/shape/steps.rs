@@ -403,11 +403,14 @@ fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
         let is_dead = down_ms.is_some_and(|ms| ms >= DEAD_AFTER_MS);
         let is_awaited =
             |it: &pb::Slot| has_copies(&it.leftovers_at) && (!is_dead || it.receipt.is_some());
-        if has_copies(&placement.leftovers_at) || data.slots.iter().any(is_awaited) {
+        // A standby has only copies, and deletes none itself.
+        let is_standby = world.standby.is_some();
+        if !is_standby && (has_copies(&placement.leftovers_at) || data.slots.iter().any(is_awaited))
+        {
             next.problems.push(problem!(AwaitsOldCopies { group: group.id }));
             continue;
         }
-        match if is_dead { Ok(0) } else { left_keys(world, goal, group) } {
+        match if is_dead || is_standby { Ok(0) } else { left_keys(world, goal, group) } {
             Ok(keys) => dissolve(world, (goal, group), keys, next),
             Err(problem) => next.problems.push(*problem),
         }
@@ -433,8 +436,8 @@ fn left_keys(world: &World<'_>, goal: &pb::Goal, group: &pb::Group) -> Result<u6
         |master: &&String| goal.leaves.iter().any(|it| it.address == **master && it.to_pool);
     let master = group.servers.first().map(|master| &master.address);
     let Some(server) = master.filter(|master| !is_pooled(master)) else { return Ok(0) };
-    let keeps = world.standby.is_none()
-        && (Compatibility::of(world.data).keeps_drained_keys() || may_have_misplaced(world.data));
+    let keeps =
+        Compatibility::of(world.data).keeps_drained_keys() || may_have_misplaced(world.data);
     match world.answer(server).map(Observation::keys_of_clients) {
         None => Err(problem!(AwaitsMaster { group: group.id }).into()),
         Some(keys @ 1..) if keeps => Err(problem!(DrainedServerHasKeys { server, keys }).into()),

@@ -76,7 +76,10 @@ pub(crate) fn superseded(
         true
     } else if seen.is_of_another(group.id) {
         false
-    } else if is_spare(seen, master) || has_sync_file(server, seen, master) {
+    } else if is_spare(seen, master)
+        || has_sync_file(server, seen, master)
+        || group.has_left_behind(server, seen)
+    {
         true
     } else if !server.has_followed || !server.restarted {
         // It has never had the group's data, or someone has promoted it.

@@ -8,7 +8,7 @@ use crate::server::{Observation, ProcessAt};
 use crate::standby::{Misfit, is_copy};
 
 /// Permission to make one run of a server follow the leader. It has no data of its own: it is
-/// empty, it has this standby's label, or an operator has named this process.
+/// empty, it has this standby's label, or an operator has given its data up.
 #[derive(Debug, Clone)]
 pub(crate) struct Replaceable {
     address: String,
@@ -30,9 +30,15 @@ pub(crate) fn replaceable(
 ) -> Decided<Option<Result<Replaceable, Misfit>>> {
     let (address, keys) = (&server.address, seen.keys_of_clients());
     let (is_copy, is_named) = (is_copy(state, group, seen), seen.is_run(&server.expendable_run));
+    // It has restarted with the data that it had in this group before the product became a standby.
+    let has_named_data = !server.expendable_run.is_empty()
+        && server.has_followed
+        && server.deposed.is_none()
+        && (seen.group, seen.is_admitted, seen.is_master()) == (group, false, true)
+        && seen.order() <= state.epoch;
     if seen.marks.is_none() {
         return Ok(None);
-    } else if keys > 0 && !is_copy && !is_named {
+    } else if keys > 0 && !is_copy && !is_named && !has_named_data {
         return Ok(Some(Err(Misfit::HasKeys(keys))));
     }
     // Polling every server is worth it only for data that may be live under another address.
