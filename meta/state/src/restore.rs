@@ -168,6 +168,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         // facts.
         (server.deposed, server.in_step, server.replaced_by) = (None, false, 0);
         server.listed_as.clear();
+        server.has_missed_promotion = false;
         if server.sync.take().is_some() {
             server.sync_failure = reason!(CheckMasterAndSync { reason: rolled_back() }).to_string();
         }

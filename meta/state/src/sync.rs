@@ -96,7 +96,7 @@ pub(super) fn finish(data: &mut pb::State, change: &pb::GroupSyncFinish) -> Resu
     if change.failure.is_empty() {
         // Whether it still lacks data that it had before a restart shows later.
         (server.deposed, server.in_step, server.has_followed) = (None, true, true);
-        server.incomplete = false;
+        (server.incomplete, server.has_missed_promotion) = (false, false);
     }
     server.sync_failure = match change.failure.as_str() {
         "" => String::new(),

@@ -325,6 +325,9 @@ pub struct Moment {
     /// The tick of each group's master just before it. Since cluster version 6.
     #[prost(btree_map = "uint32, uint64", tag = "4")]
     pub ticks: ::prost::alloc::collections::BTreeMap<u32, u64>,
+    /// At a standby: the groups whose positions are of an earlier moment. Since cluster version 6.
+    #[prost(uint32, repeated, tag = "5")]
+    pub behind: ::prost::alloc::vec::Vec<u32>,
 }
 /// A position in a replication stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1233,6 +1236,10 @@ pub struct Server {
     /// The `host:port` under which a master lists it as a replica; empty if that is unknown.
     #[prost(string, tag = "20")]
     pub listed_as: ::prost::alloc::string::String,
+    /// It did not answer when its standby was promoted with all released writes, and has not been
+    /// synced since. Since cluster version 6.
+    #[prost(bool, tag = "21")]
+    pub has_missed_promotion: bool,
 }
 /// A master that was replaced while it did not answer. When it answers again, it is fenced and then
 /// synced.
@@ -2805,6 +2812,9 @@ pub mod pairing_change {
         /// The masters of all groups with slots have exactly `Pairing.moment`.
         #[prost(bool, tag = "4")]
         pub is_exact: bool,
+        /// The masters that have keys of another moment.
+        #[prost(string, repeated, tag = "5")]
+        pub outdated: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Step {

@@ -110,10 +110,10 @@ impl Group {
         }
     }
 
-    /// Whether a server has missed the promotion of this standby, and has only its copy.
+    /// Whether a server has missed the promotion of this standby, and has at most its copy.
     pub(crate) fn has_left_behind(&self, server: &pb::Server, seen: &Observation) -> bool {
         let label = Some(StandbyLabel { cluster: self.cluster, group: self.id });
-        server.has_followed && seen.labels[0] == label
+        server.has_missed_promotion && (seen.labels[0] == label || seen.keys_of_clients() == 0)
     }
 
     /// Whether the master has been restarted since it got that role.

@@ -56,7 +56,12 @@ pub(super) async fn follow(
     if marks.fence.max(marks.order) > epoch {
         // They are of another product, or of a promotion that was not completed.
         let own = context.servers.only(run_id);
-        let taken = own.take_over(address, !seen.is_master(), Marks::default()).await;
+        // A later leader may have promoted it since.
+        let taken = match own.inspect(address).await {
+            Ok(now) if now.marks != seen.marks => Ok(()),
+            Ok(now) => own.take_over(address, !now.is_master(), Marks::default()).await,
+            Err(error) => Err(error),
+        };
         let (address, held) = (address.to_owned(), marks.order);
         return Ok(taken.and(Err(ServerError::Outranked { address, held, order: epoch })));
     }

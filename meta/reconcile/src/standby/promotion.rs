@@ -14,6 +14,8 @@ pub(super) struct Chosen {
     pub(super) servers: Vec<(String, Facts)>,
     /// The first one has the released moment.
     pub(super) is_exact: bool,
+    /// It has keys, but not as the primary had them at that moment.
+    is_outdated: bool,
     /// The promotion fails without this master.
     pub(super) is_needed: bool,
 }
@@ -48,7 +50,10 @@ pub(super) fn choice(
         }
         are_all_ready &= ready == servers_of(state, group).len();
         let is_exact = ready > 0;
-        all.extend((!servers.is_empty()).then_some(Chosen { servers, is_exact, is_needed }));
+        let is_behind = !is_exact || pairing.moment.iter().any(|it| it.behind.contains(&group));
+        let Some((_, first)) = servers.first() else { continue };
+        let is_outdated = first.has_keys && is_behind;
+        all.push(Chosen { servers, is_exact, is_outdated, is_needed });
     }
     Some((all, are_all_ready))
 }
@@ -66,6 +71,7 @@ impl Chosen {
     pub(super) fn add_to(&self, step: &mut Promoted) {
         let (address, master) = &self.servers[0];
         step.masters.insert(address.clone(), master.run_id.clone());
+        step.outdated.extend(self.is_outdated.then(|| address.clone()));
         let is_covered = |it: &Facts| self.is_exact || !it.has_keys || includes(master, it);
         for (address, facts) in self.servers[1..].iter().filter(|(_, it)| is_covered(it)) {
             step.replicas.insert(address.clone(), facts.run_id.clone());

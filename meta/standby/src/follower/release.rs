@@ -48,7 +48,7 @@ pub(super) async fn return_to_holder(session: Arc<Session>) -> Result<Infallible
 
 pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
     let (context, mut received) = (&session.context, session.received.subscribe());
-    let (mut last, mut after) = (None::<(Mark, pb::Layout)>, context.pairing().releases);
+    let (mut last, mut after) = (None::<Mark>, context.pairing().releases);
     loop {
         received.mark_unchanged();
         let is_following = pairing::phase(&context.state()) == Phase::Standby;
@@ -74,18 +74,18 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         let state = context.state();
         let mut moment = context.pairing().moment.unwrap_or_default();
         moment.positions.retain(|group, _| state.groups.contains_key(group));
+        let is_behind = |group: &u32| !mark.moment.positions.contains_key(group);
+        moment.behind = moment.positions.keys().copied().filter(is_behind).collect();
         moment.positions.extend(mark.moment.positions.clone());
         moment.ticks.clone_from(&mark.moment.ticks);
         (moment.unix_ms, moment.loss_id_last) = (mark.moment.unix_ms, mark.moment.loss_id_last);
-        let layout = pairing::layout_at(&state, &mark.moment, &mark.layout);
-        let is_new_layout = last.as_ref().is_none_or(|(_, known)| *known != layout);
-        let has_new_users =
-            last.as_ref().is_none_or(|(it, _)| !Arc::ptr_eq(&it.users, &mark.users));
+        let is_new_layout = last.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.layout, &mark.layout));
+        let has_new_users = last.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.users, &mark.users));
         let release = Release {
             after,
             holder: context.node.id(),
             moment: Some(moment.clone()),
-            layout: is_new_layout.then(|| layout.clone()),
+            layout: is_new_layout.then(|| pb::Layout::clone(&mark.layout)),
             users: has_new_users.then(|| pb::UserList::clone(&mark.users)),
             is_last: mark.is_last,
             generation: Some(mark.generation),
@@ -121,6 +121,6 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         });
         drop(model);
         session.upstream.released.send_replace(());
-        last = Some((mark, layout));
+        last = Some(mark);
     }
 }

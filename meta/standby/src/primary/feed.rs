@@ -76,7 +76,7 @@ pub(super) fn moment_of(cut: &Cut) -> pb::Moment {
         (*group, pb::StreamPosition { replication_id: id.clone(), offset: *offset })
     };
     let positions = cut.positions.iter().map(position).collect();
-    pb::Moment { unix_ms: cut.unix_ms, positions, ticks: cut.ticks.clone(), loss_id_last: None }
+    pb::Moment { unix_ms: cut.unix_ms, positions, ticks: cut.ticks.clone(), ..Default::default() }
 }
 
 impl Standby {

@@ -94,7 +94,8 @@ mod tests {
             pb::State { slots: vec![slot; 2], losses: vec![loss.clone()], ..Default::default() };
         let position = pb::StreamPosition { replication_id: "a".into(), offset: 100 };
         let (positions, ticks) = ([(1, position)].into(), [(1, 7)].into());
-        let moment = Some(pb::Moment { positions, ticks, loss_id_last: Some(1), unix_ms: 0 });
+        let moment =
+            Some(pb::Moment { positions, ticks, loss_id_last: Some(1), ..Default::default() });
         let held = Held { moment, slots: slots.to_vec(), rules: Vec::new() };
         let info =
             format!("# Replication role:master master_replid:b master_repl_offset:500 {master}");

@@ -37,26 +37,6 @@ pub fn layout_of(before: &pb::State, after: &pb::State) -> pb::Layout {
     pb::Layout { slots: before.slots.iter().zip(&after.slots).map(slot).collect(), placement }
 }
 
-/// The layout of a moment at a standby. A group that is not part of the moment has not got the
-/// primary's deletions, so it keeps leftovers of the slots that it had.
-#[must_use]
-pub fn layout_at(data: &pb::State, moment: &pb::Moment, primary: &pb::Layout) -> pb::Layout {
-    let pending = data.pairing.as_ref().and_then(|pairing| pairing.pending.as_ref());
-    let has_copy = |group: u32| {
-        data.pairing.iter().flat_map(|it| &it.moment).any(|it| it.positions.contains_key(&group))
-    };
-    let mut layout = primary.clone();
-    for (slot, own) in layout.slots.iter_mut().zip(pending.map_or(&data.slots, |it| &it.slots)) {
-        for group in own.leftovers_at.iter().copied().chain([own.group]) {
-            let is_behind = has_copy(group) && !moment.positions.contains_key(&group);
-            if is_behind && ![0, group].contains(&slot.group) {
-                slots::note_leftovers(slot, group);
-            }
-        }
-    }
-    layout
-}
-
 /// The groups that have slots at the standby's newest moment.
 #[must_use]
 pub fn owners(data: &pb::State) -> BTreeSet<u32> {
@@ -246,4 +226,28 @@ pub(super) fn apply_pending(data: &mut pb::State) -> Result<(), Refusal> {
     let pb::Layout { slots, placement } = adapted(data, &pending)?;
     (data.slots, data.placement, data.has_served) = (slots, placement, true);
     Ok(())
+}
+
+/// Prepares the sweeps after a promotion. An `outdated` master without slots has missed the
+/// primary's deletions, so it may have leftovers of any slot. All leftovers stay until their slot's
+/// master proves that it has the released moment.
+pub(super) fn secure_leftovers(data: &mut pb::State, outdated: &[String]) {
+    let Some(moment) = get_mut(data).moment.clone() else { return };
+    let owners = owners(data);
+    let has_outdated = |it: &&pb::Group| it.servers.iter().any(|it| outdated.contains(&it.address));
+    let behind = data.groups.values().filter(has_outdated).filter(|it| !owners.contains(&it.id));
+    let behind = Vec::from_iter(behind.map(|group| group.id));
+    let receipt = |group: u32| {
+        let pb::StreamPosition { replication_id, offset } =
+            moment.positions.get(&group).cloned().unwrap_or_default();
+        pb::Receipt { group, replication_id, offset, run_id: String::new() }
+    };
+    for slot in data.slots.iter_mut().filter(|slot| slot.group != 0) {
+        let room = slots::LEFTOVERS_MAX.saturating_sub(slot.leftovers_at.len());
+        behind.iter().take(room).for_each(|group| slots::note_leftovers(slot, *group));
+        slot.receipt = (!slot.leftovers_at.is_empty()).then(|| receipt(slot.group));
+    }
+    if let Some(placement) = data.placement.as_mut().filter(|it| !it.leftovers_at.is_empty()) {
+        placement.receipts = owners.into_iter().map(receipt).collect();
+    }
 }

@@ -22,7 +22,7 @@ use crate::operations::{self, Scope, Wanted};
 use crate::refusal::Refusal;
 use crate::{groups, identity, sync, text, version};
 
-pub use mirror::{held, layout_at, layout_of, owners};
+pub use mirror::{held, layout_of, owners};
 pub(crate) use mirror::{is_changing, lose_reader};
 use roles::{Event, Role, SWITCHOVER_GENERATIONS};
 
@@ -300,7 +300,11 @@ fn check_moment(moment: &pb::Moment) -> Result<(), Refusal> {
 fn as_stored(data: &pb::State, moment: pb::Moment) -> pb::Moment {
     match data.version >= version::V6 {
         true => moment,
-        false => pb::Moment { loss_id_last: None, ticks: Default::default(), ..moment },
+        false => pb::Moment {
+            unix_ms: moment.unix_ms,
+            positions: moment.positions,
+            ..Default::default()
+        },
     }
 }
 
@@ -355,6 +359,9 @@ fn promoted(data: &mut pb::State, step: &Promoted) -> Result<(), Refusal> {
     for address in step.masters.keys() {
         mirror::put_first(data, address)?;
     }
+    if data.version >= version::V6 {
+        mirror::secure_leftovers(data, &step.outdated);
+    }
     // The masters then have all that a server can have which has missed the promotion.
     let (epoch, covers_all) = (data.epoch + 1, step.is_exact && data.version >= version::V6);
     for group in data.groups.values_mut() {
@@ -372,7 +379,8 @@ fn promoted(data: &mut pb::State, step: &Promoted) -> Result<(), Refusal> {
                 incomplete: position > 0 && server.incomplete,
                 announces: server.announces,
                 in_step,
-                has_followed: in_step || covers_all && position > 0 && run.is_none(),
+                has_followed: in_step,
+                has_missed_promotion: covers_all && position > 0 && run.is_none(),
                 address,
                 datacenter,
                 replica_reads,

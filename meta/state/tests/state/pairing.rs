@@ -1,4 +1,4 @@
-use crate::changes::{CLUSTER, sync};
+use crate::changes::{CLUSTER, assign, sync};
 use crate::cluster::{Cluster, address};
 use codis_proto::meta::v1 as pb;
 use codis_state::pairing::{access, layout_of, phase};
@@ -75,8 +75,8 @@ pub(crate) fn draw(rng: &mut Rng, data: &pb::State) -> Change {
         10 | 11 => Step::EndYield(moment(&[(1, 1)])),
         12 => Step::Promote(Promote { is_partial: rng.bool() }),
         _ => {
-            let (masters, replicas) = (runs(one), runs(other));
-            Step::Promoted(Promoted { masters, replicas, ..Default::default() })
+            let (outdated, masters, replicas) = (vec![one.clone()], runs(one), runs(other));
+            Step::Promoted(Promoted { masters, replicas, outdated, ..Default::default() })
         }
     })
 }
@@ -100,6 +100,35 @@ fn a_primary_that_has_yielded_follows_only_a_successor_with_all_its_writes() {
         let promoted = east.state.data().pairing.clone().unwrap();
         west.ok(heard(promoted.generation, promoted.moment));
         assert_eq!(access(west.state.data()), wanted);
+    }
+}
+
+#[test]
+fn a_promotion_keeps_leftovers_until_their_owners_show_the_moment() {
+    let mut east = Cluster::with_groups(3);
+    east.ok(assign(0, 511, 1));
+    east.ok(assign(512, 1023, 2));
+    east.ok(step(Step::Follow(Follow { peer: Some(peer()), ..Default::default() })));
+    east.ok(release(0, &[(1, 10)], true));
+    let outdated = vec![address(2, 1), address(3, 1)];
+    east.ok(step(Step::Promoted(Promoted { outdated, ..Default::default() })));
+    for (slot, wanted) in [(0, (1, "a", 10)), (1023, (2, "", 0))] {
+        let pb::Slot { leftovers_at, receipt, .. } = east.slot(slot).clone();
+        let pb::Receipt { group, replication_id, offset, .. } = receipt.unwrap();
+        assert_eq!((leftovers_at, (group, &*replication_id, offset)), (vec![3], wanted));
+    }
+}
+
+#[test]
+fn only_a_server_that_was_silent_at_an_exact_promotion_has_missed_it() {
+    for is_exact in [true, false] {
+        let mut east = standby();
+        east.ok(release(0, &[(1, 10), (2, 20)], true));
+        let replicas = [(address(2, 2), "run".to_owned())].into();
+        east.ok(step(Step::Promoted(Promoted { is_exact, replicas, ..Default::default() })));
+        let [silent, heard] = [1, 2].map(|group| east.group(group).servers[1].clone());
+        assert_eq!((silent.has_missed_promotion, silent.has_followed), (is_exact, false));
+        assert!(!heard.has_missed_promotion);
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) fn next(world: &World<'_>) -> Option<Change> {
     let group = missing.iter().copied().min_by_key(|id| !primary.owners.contains(id))?;
     let is_first_copy = data.pairing.iter().all(|it| it.moment.is_none());
     let is_unused = |it: &&pb::Group| {
-        !it.servers.is_empty()
+        it.servers.iter().any(|server| world.answer(&server.address).is_some())
             && !primary.groups.contains_key(&it.id)
             && !is_planned(it.id)
             && (is_first_copy || !world.has_slots(it.id))

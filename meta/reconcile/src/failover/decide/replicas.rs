@@ -71,7 +71,10 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
             (None, None) => Vec::new(),
             (None, Some(_)) if may_be_promoted => Vec::new(),
             (None, Some(polled)) if polled.is_master() => sync(inputs, server, "no master")?,
-            (None, Some(polled)) if server.has_followed && polled.labels[1].is_some() => {
+            (None, Some(polled))
+                if server.has_missed_promotion
+                    && polled.labels[1].is_some_and(|it| it.cluster == group.cluster) =>
+            {
                 sync(inputs, server, "the leader of a standby")?
             }
             // Its configuration names a former master, or that name is another server's now.
