@@ -24,7 +24,7 @@ use crate::context::own;
 use crate::peer::{self, Greeted};
 use crate::{Result, Standby, StandbyError};
 
-/// How long the primary may take to accept a standby, or to stop its writes.
+/// How long the primary may take to accept a standby, and how often a switchover greets it.
 const ANSWER_MAX: Duration = Duration::from_secs(8);
 
 /// How long a new leader may take to ask all servers.
@@ -174,12 +174,23 @@ impl Standby {
         let Greeted { address, mut client, .. } = context.greet_peer().await?;
         if !is_dry {
             let call = client.step_down(context.request(context.site(&context.state())));
-            return match peer::reply(&address, ANSWER_MAX, call).await {
-                Err(error @ StandbyError::Unreachable { .. }) => {
-                    Err(StandbyError::SwitchoverUnknown(Box::new(error)))
+            // Its barrier may wait for a proxy, so only silence ends the call.
+            let silence = async {
+                loop {
+                    sleep(ANSWER_MAX).await;
+                    context.greet(std::slice::from_ref(&address)).await?;
                 }
-                stepped => stepped.map(drop),
             };
+            let stepped = tokio::select! {
+                reply = call => reply.map(drop).map_err(|status| peer::failed(&address, &status)),
+                failed = silence => failed,
+            };
+            return stepped.map_err(|error| match error {
+                StandbyError::Unreachable { .. } => {
+                    StandbyError::SwitchoverUnknown(Box::new(error))
+                }
+                refused => refused,
+            });
         }
         Ok(())
     }

@@ -178,7 +178,7 @@ pub(super) fn hold(product: &mut Product<'_>, kind: Kind, wanted: Wanted) -> Che
         Kind::Rules | Kind::RulesSweep => add_rule("stock:*", "stock"),
         Kind::Plan => apply(product),
         Kind::Recovery => lose_group(product)?,
-        Kind::Switchover => command("standby switchover --confirm", |_| false),
+        Kind::Switchover => command("standby switchover --confirm", |_| true),
         Kind::Backup => backup(product, "earlier"),
         Kind::Import => {
             let at = source(product, "shared");
@@ -217,10 +217,10 @@ pub(super) fn hold(product: &mut Product<'_>, kind: Kind, wanted: Wanted) -> Che
     Ok(earlier)
 }
 
-/// Lets the earlier operation end. A switchover is rolled back first.
+/// Lets the earlier operation end. A switchover fences the frozen proxy, or is rolled back.
 pub(super) fn release(product: &mut Product<'_>, kind: Kind, earlier: &Begun) -> Checked {
     if kind == Kind::Switchover {
-        wait("the switchover is rolled back", || !earlier.process.printed().is_empty())?;
+        wait("the switchover is over", || !earlier.process.printed().is_empty())?;
     }
     match kind {
         Kind::Promotion | Kind::Failover | Kind::Switchover | Kind::Backup => {

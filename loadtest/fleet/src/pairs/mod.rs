@@ -75,6 +75,9 @@ pub(crate) fn run(
                 command.check(&product)?;
             }
         }
+        if had_succeeded && kind == Kind::Switchover {
+            product.follow_switchover();
+        }
         product.assign_all()?;
     }
     // A forced promotion gives up the last writes.
@@ -100,7 +103,12 @@ fn check_failure(kind: Kind, wanted: Wanted, later: &Begun) -> Checked {
     // The failover may be over before the later command names its target as a replica.
     let as_master = [" is already the master ", "only a replica can be synced"];
     let is_done_already = kind == Kind::Failover && as_master.iter().any(|it| printed.contains(it));
-    match is_excused || is_done_already || may_be_refused && printed.contains(" is under way") {
+    let is_late = kind == Kind::Switchover && printed.contains("this product is a standby");
+    match is_excused
+        || is_done_already
+        || is_late
+        || may_be_refused && printed.contains(" is under way")
+    {
         true => Ok(()),
         false => Err(Rule::OperationsEnd.broken(format!("`{}` fails: {printed}", later.line))),
     }

@@ -17,6 +17,9 @@ use tokio::time::{Instant, sleep};
 /// How long the leader may take for its checks, and for its calls to the other site.
 const CHECK_TIME: Duration = Duration::from_secs(20);
 
+/// The same for a switchover, whose barrier may wait for a proxy.
+const SWITCHOVER_TIME: Duration = Duration::from_secs(600);
+
 /// How long the command waits for the end of a promotion, and how often it asks.
 const PROMOTION_TIME: Duration = Duration::from_secs(30);
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -130,6 +133,7 @@ impl Session {
         consent: Consent,
         question: impl Fn(&api::StandbyStatus) -> String,
     ) -> Result<api::StandbyStatus, Failure> {
+        let time = if matches!(what, What::Switchover(_)) { SWITCHOVER_TIME } else { CHECK_TIME };
         let request =
             api::ChangeStandbyRequest { call: self.named(), what: Some(what), dry_run: false };
         if !consent.confirm {
@@ -137,7 +141,7 @@ impl Session {
             let checked = self.client.call_for(CHECK_TIME, dry, Api::change_standby).await;
             confirm::ask(&question(&checked.map_err(explained)?), false)?;
         }
-        self.client.call_for(CHECK_TIME, request, Api::change_standby).await.map_err(explained)
+        self.client.call_for(time, request, Api::change_standby).await.map_err(explained)
     }
 
     async fn await_promotion(&mut self) -> Result<api::StandbyStatus, Failure> {
