@@ -58,9 +58,15 @@ END
 }
 
 manifests() {
-    local file wrong all=tls.enabled=true,monitoring.serviceMonitor=true,monitoring.alerts=true
+    local file part wrong all=tls.enabled=true,monitoring.serviceMonitor=true,monitoring.alerts=true
     all+=,server.antiAffinity=preferred,server.storageClass=fast,server.nodeSelector.disk=ssd
-    all+=,auth.productAlso=next
+    all+=,auth.productAlso=next,auth.standby=link,standby.caSecret=west,backup.restorePod=true
+    all+=,backup.to=file:///backups/a,backup.existingClaim=nfs,backup.existingSecret=store
+    for part in meta proxy server; do
+        all+=",$part.serviceAccountName=own,$part.extraEnv[0].name=A,$part.extraEnv[0].value=b"
+        all+=",$part.extraVolumes[0].name=more,$part.extraVolumes[0].configMap.name=more"
+        all+=",$part.extraVolumeMounts[0].name=more,$part.extraVolumeMounts[0].mountPath=/more"
+    done
     all+=',auth.viewer=look,imagePullSecrets[0].name=pull,proxy.tolerations[0].operator=Exists'
     mkdir "$scratch/plain"
     scripts/render-manifests.sh "$scratch/plain" 2>"$scratch/log" || fail "$(cat "$scratch/log")"
@@ -90,9 +96,13 @@ scenario() {
         local packages=(kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd)
         PATH=$(scripts/conda.sh kubernetes "${packages[@]}"):$PATH
     fi
-    if [[ $1 == upgrades_from_the_last_release || $1 == keeps_the_pipelines_of_0_4 ]]; then
-        FORMER_PROGRAMS=$(scripts/build-release.sh 0.4)
+    if [[ $1 == *_0_[45] ]]; then
+        FORMER_PROGRAMS=$(scripts/build-release.sh "0.${1##*_}")
         export FORMER_PROGRAMS FORMER_CHART=$FORMER_PROGRAMS/../../packaging/helm/codis
+    elif [ "$1" = backs_up_and_restores ]; then
+        scripts/servers.sh install seaweedfs
+        WEED=$(scripts/servers.sh path seaweedfs)
+        export WEED
     fi
     mkdir "$scratch/$1"
     # Without --foreground, it would leave the process group, and outlive an interrupted run.

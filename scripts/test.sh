@@ -47,7 +47,9 @@ if [ -z "$pattern" ]; then
     # The report has one line for all tests that lack them.
     ! command -v micromamba >/dev/null || scripts/servers.sh install "${servers[@]}" || true
     # Within a test of the Helm chart, this build would use up its time.
-    [[ $size:${parts[*]} != full:*main* ]] || scripts/build-release.sh 0.4 >/dev/null || true
+    if [[ $size:${parts[*]} == full:*main* ]]; then
+        for release in 0.4 0.5; do scripts/build-release.sh $release >/dev/null || true; done
+    fi
 fi
 # Some tests have 10,000 connections. They report an error if this limit is too low.
 ulimit -n "$(ulimit -Hn)" 2>/dev/null || true

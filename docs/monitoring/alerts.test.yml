@@ -497,3 +497,28 @@ tests:
         eval_time: 12m
         exp_samples:
           - {labels: '{alertname="CodisCertificateExpires"}', value: 1}
+  - name: the absence of a machine in maintenance fires nothing until its time limit
+    interval: 30s
+    input_series:
+      - *member
+      - *proxy
+      - {series: 'up{job="codis-meta",instance="a:18080"}', values: '0x80'}
+      - {series: 'up{job="codis-proxy",instance="a:11080"}', values: '0x80'}
+      - {series: 'codis_meta_raft_member_active{instance="well",member="2"}', values: '0x80'}
+      - {series: 'codis_meta_server_up{instance="well",server="a:6379",wanted="replica"}', values: '0x80'}
+      - {series: 'codis_backend_connections{backend="a:6379",state="down"}', values: '1x80'}
+      - {series: 'codis_meta_member_in_maintenance{instance="well",member="2"}', values: '1x40 stale'}
+      - {series: 'codis_meta_in_maintenance{address="a:18080"}', values: '1x40 stale'}
+      - {series: 'codis_meta_in_maintenance{address="a:11080"}', values: '1x40 stale'}
+      - {series: 'codis_meta_in_maintenance{address="a:6379"}', values: '1x40 stale'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="CodisMemberDown"}', value: 1}
+          - {labels: '{alertname="CodisMemberUnheard"}', value: 1}
+          - {labels: '{alertname="CodisProxyDown"}', value: 1}
+          - {labels: '{alertname="CodisReplicaDown"}', value: 1}
+          - {labels: '{alertname="CodisServerOutOfReach"}', value: 1}

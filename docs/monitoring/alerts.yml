@@ -2,6 +2,7 @@
 #
 # They expect the scrape jobs codis-meta (members) and codis-proxy. `without (instance, pod)` is there because only the
 # member that leads knows the servers and the proxies: an alert goes on when another one takes the lead.
+# A process in maintenance is recognised by its address, so its `instance` must be the one that the product knows.
 #
 # critical: clients get errors, or soon will. warning: look at it today.
 groups:
@@ -23,7 +24,9 @@ groups:
           runbook_url: docs/operating/metadata-group.md#replace-a-lost-member
 
       - alert: CodisMemberDown
-        expr: up{job="codis-meta"} == 0
+        expr: >-
+          up{job="codis-meta"} == 0
+          unless on (instance) label_replace(codis_meta_in_maintenance, "instance", "$1", "address", "(.+)")
         for: 1m
         labels:
           severity: warning
@@ -45,7 +48,9 @@ groups:
           runbook_url: docs/operating/troubleshooting.md#a-members-disk-fails
 
       - alert: CodisMemberUnheard
-        expr: min without (instance, pod) (codis_meta_raft_member_active) == 0
+        expr: >-
+          min without (instance, pod) (codis_meta_raft_member_active) == 0
+          unless max without (instance, pod) (codis_meta_member_in_maintenance)
         for: 1m
         labels:
           severity: warning
@@ -92,7 +97,9 @@ groups:
           runbook_url: docs/operating/failover.md#automatic-failover
 
       - alert: CodisReplicaDown
-        expr: max without (instance, pod) (codis_meta_server_up{wanted="replica"}) == 0
+        expr: >-
+          max without (instance, pod) (codis_meta_server_up{wanted="replica"}) == 0
+          unless on (server) label_replace(codis_meta_in_maintenance, "server", "$1", "address", "(.+)")
         for: 2m
         labels:
           severity: warning
@@ -103,8 +110,9 @@ groups:
 
       - alert: CodisReplicaDoesNotFollow
         expr: >-
-          min without (instance, pod) (codis_meta_server_link_up{wanted="replica"}) == 0
-          or max without (instance, pod) (codis_meta_server_is_master{wanted="replica"}) == 1
+          (min without (instance, pod) (codis_meta_server_link_up{wanted="replica"}) == 0
+          or max without (instance, pod) (codis_meta_server_is_master{wanted="replica"}) == 1)
+          unless on (server) label_replace(codis_meta_in_maintenance, "server", "$1", "address", "(.+)")
         for: 10m
         labels:
           severity: warning
@@ -114,7 +122,9 @@ groups:
           runbook_url: docs/operating/troubleshooting.md#a-replica-is-down-or-does-not-follow
 
       - alert: CodisReplicaLags
-        expr: max without (instance, pod) (codis_meta_server_troubled{wanted="replica"}) == 1
+        expr: >-
+          max without (instance, pod) (codis_meta_server_troubled{wanted="replica"}) == 1
+          unless on (server) label_replace(codis_meta_in_maintenance, "server", "$1", "address", "(.+)")
         for: 5m
         labels:
           severity: warning
@@ -216,7 +226,9 @@ groups:
           runbook_url: docs/operating/troubleshooting.md#a-proxy-is-down
 
       - alert: CodisProxyDown
-        expr: up{job="codis-proxy"} == 0
+        expr: >-
+          up{job="codis-proxy"} == 0
+          unless on (instance) label_replace(codis_meta_in_maintenance, "instance", "$1", "address", "(.+)")
         for: 1m
         labels:
           severity: warning
@@ -281,6 +293,7 @@ groups:
         expr: >-
           codis_backend_connections{state="down"} > 0
           unless ignoring (state) codis_backend_connections{state="ready"} > 0
+          unless on (backend) label_replace(codis_meta_in_maintenance, "backend", "$1", "address", "(.+)")
         for: 1m
         labels:
           severity: warning

@@ -1,6 +1,7 @@
 # All programs in one image. docs/operating/install.md says how to run it.
 #
 #   docker build -t codis --build-arg CODIS_COMMIT="$(git rev-parse HEAD)" -f packaging/docker/Dockerfile .
+ARG SERVER_IMAGE=docker.io/valkey/valkey:9.1
 FROM docker.io/library/rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
@@ -13,6 +14,13 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     && cd target/release \
     && cp codis-proxy codis-meta codis-fe codis-admin codis-loadtest /programs/ \
     && ln -s codis-meta /programs/codis-dashboard
+
+# For `codis-admin backup restore`, which needs a server to replay writes: --target restore.
+FROM $SERVER_IMAGE AS restore
+COPY --from=build /programs/codis-admin /usr/local/bin/
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+USER 10001:10001
+ENTRYPOINT ["codis-admin"]
 
 FROM docker.io/library/debian:bookworm-slim
 RUN groupadd --gid 10001 codis \

@@ -54,7 +54,8 @@ services:
   meta:
     <<: *codis
     command: codis-meta --host-admin=meta:18080
-    volumes: ["meta:/var/lib/codis"]
+    # `codis-admin import` spools in /tmp.
+    volumes: ["meta:/var/lib/codis", /tmp]
     security_opt: ["no-new-privileges:true"]
 
   # Forms the groups, and exits.
@@ -65,6 +66,20 @@ services:
     depends_on: [meta, server-1, server-2, server-3, server-4]
     restart: "no"
     healthcheck: {disable: true}
+    security_opt: ["no-new-privileges:true"]
+
+  # docker compose run --rm restore backup restore --from file:///var/lib/codis/backups
+  restore:
+    <<: *codis
+    profiles: [restore]
+    image: codis-restore
+    build:
+      context: ../..
+      dockerfile: packaging/docker/Dockerfile
+      target: restore
+      args: [CODIS_COMMIT]
+    volumes: ["meta:/var/lib/codis:ro", /tmp]
+    restart: "no"
     security_opt: ["no-new-privileges:true"]
 
   server-1: {<<: *server, hostname: server-1, volumes: ["server-1:/data"]}

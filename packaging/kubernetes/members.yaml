@@ -116,6 +116,9 @@ spec:
             - name: CODIS_VIEWER_AUTH
               valueFrom:
                 secretKeyRef: {name: codis, key: viewer-auth, optional: true}
+            - name: CODIS_STANDBY_AUTH
+              valueFrom:
+                secretKeyRef: {name: codis, key: standby-auth, optional: true}
             # For codis-admin in this container.
             - name: CODIS_AUTH
               valueFrom:
@@ -143,6 +146,7 @@ spec:
             - {name: config, mountPath: /etc/codis}
             - {name: pod, mountPath: /etc/codis-pod}
             - {name: zones, mountPath: /etc/codis-zones}
+            - {name: tmp, mountPath: /tmp}
       volumes:
         - name: config
           configMap: {name: codis-meta}
@@ -151,6 +155,8 @@ spec:
             items: [{path: zone, fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}]
         - name: zones
           configMap: {name: codis-zones}
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

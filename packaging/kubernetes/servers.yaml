@@ -15,7 +15,6 @@ kind: ConfigMap
 metadata:
   name: codis-server
 data:
-  replicas: "1"
   server.conf: |
     maxmemory 2gb
     maxmemory-policy noeviction
@@ -35,17 +34,18 @@ data:
         $time_limit "$SERVER_PROGRAM-cli" ${CLI_OPTIONS:-} -h "$@" 2>&1 | tr -d '\r'
     }
   
-    # field HOST SECTION NAME: prints a field of INFO.
-    field() { ask "$1" info "$2" | sed -n "s/^$3://p"; }
+    # Prints the title, in which the server and the leader talk: docs/operating/machines.md.
+    title() { ask 127.0.0.1 config get proc-title-template | sed -n '/^proc-title-template$/ { n; p; }'; }
   
-    # setting HOST NAME
-    setting() { ask "$1" config get "$2" | sed -n "/^$2\$/ { n; p; }"; }
+    # Prints a word with the id of this run of the server.
+    of_run() { echo "$1=$(ask 127.0.0.1 info server | sed -n 's/^run_id://p')"; }
   
-    # Makes a server save a snapshot when it gets SIGTERM, whatever its persistence.
-    save_at_stop() {
-        # The second is for Redis 6.2.
-        [ "$(ask "$1" config set shutdown-on-sigterm save)" = OK ] ||
-            [ "$(ask "$1" config set save '3600 1')" = OK ]
+    is_answered() { title | tr ' ' '\n' | grep -qx -- "$(of_run "$1")"; }
+  
+    add_word() {
+        old=$(title)
+        case " $old " in "  " | *" $1 "*) return ;; esac
+        ask 127.0.0.1 config set proc-title-template "$old $1" >/dev/null
     }
   
     # Whether the name server says that there is no such pod. If it does not answer, there may be one.
@@ -53,81 +53,19 @@ data:
         domain=$(sed -n 's/^search \([^ ]*\).*/\1/p' /etc/resolv.conf)
         ask "$1.$domain." ping | grep -qE 'not known|does not resolve'
     }
-  
-    # Every server starts as a master. The leader creates this user on the one that it admits.
-    is_admitted_master() {
-        [ "$(field "$1" replication role)" = master ] && ask "$1" acl users | grep -qx codis-replica
-    }
-  
-    # Prints why a server is no up-to-date copy of its group's data, if it is none.
-    fault_of() {
-        if [ "$(ask "$1" ping)" != PONG ]; then
-            echo "it does not answer, or is loading its data"
-        elif [ "$(field "$1" replication role)" = master ]; then
-            is_admitted_master "$1" || echo "the leader has not given it a role yet"
-        elif [ "$(field "$1" replication master_link_status)" != up ]; then
-            echo "it has no link to its master"
-        else
-            written=$(field "$(field "$1" replication master_host)" replication master_repl_offset)
-            [ -n "$written" ] || { echo "its master does not answer" && return; }
-            for pause in 0 0.1 0.9; do
-                sleep $pause
-                [ "$(field "$1" replication slave_repl_offset)" -ge "$written" ] && return
-            done 2>/dev/null
-            echo "it lags by more than a second"
-        fi
-    }
   server-ready.sh: |
     #!/bin/sh
-    # The readiness probe of a server. A rollout stops the group's next server when this succeeds.
+    # The readiness probe of a server: it asks the leader. Without a leader, the last answer stays.
     set -eu
     # shellcheck source=packaging/helm/codis/files/functions.sh
     . /etc/codis/functions.sh
   
     # The probe has its own limit. BusyBox's `timeout` would leave a zombie for the server at each call.
     time_limit=
-    fault=$(fault_of 127.0.0.1)
-    echo "$fault"
-    [ -z "$fault" ] || exit 1
+    add_word codis-asks
+    is_answered codis-ready || { echo "it is no master that serves, nor a replica in sync" && exit 1; }
     # Clients change the data from now on, which start-server.sh must know.
     rm -f .loading || true
-  set-passwords.sh: |
-    #!/bin/sh
-    # Makes running servers accept exactly the passwords of the Secret: set-passwords.sh HOST...
-    # Commands go through standard input, because a command line is public.
-    set -eu
-  
-    # shellcheck disable=SC2086 # several options
-    ask() { timeout 5 "$SERVER_PROGRAM-cli" ${CLI_OPTIONS:-} -h "$host" "$@"; }
-    hashed() { printf %s "$1" | sha256sum | cut -d ' ' -f 1; }
-  
-    set_passwords() {
-        hashes="#$(hashed "$REDISCLI_AUTH")"
-        if [ -n "${AUTH_ALSO:-}" ]; then
-            hashes="$hashes #$(hashed "$AUTH_ALSO")"
-        else
-            [ "$(ask ping)" = PONG ] || return 1
-            user=$(ask acl getuser default) || return 1
-            # No change is under way.
-            [ "$(echo "$user" | grep -cE '^[0-9a-f]{64}$')" -gt 1 ] || return 0
-            # Only now, because it removes all other passwords. Until now, either value was valid.
-            [ "$(printf %s "$REDISCLI_AUTH" | ask -x config set requirepass)" = OK ] || return 1
-        fi
-        [ "$(echo "acl setuser default resetpass $hashes" | ask)" = OK ]
-    }
-  
-    for host in "$@"; do
-        # It may be restarting.
-        deadline=$(($(date +%s) + 120))
-        until set_passwords; do
-            if [ "$(date +%s)" -ge "$deadline" ]; then
-                echo "cannot set the passwords of $host: check its pod, and repeat this upgrade" >&2
-                exit 1
-            fi
-            sleep 1
-        done
-        echo "$host has the passwords of the Secret"
-    done
   start-server.sh: |
     #!/bin/sh
     # Starts a server. Its password goes through standard input, because a command line is public.
@@ -209,26 +147,16 @@ data:
     END
   stop-server.sh: |
     #!/bin/sh
-    # Delays the stop of a server until another one serves its group: stop-server.sh SECONDS_MAX
+    # Delays the stop of a server until the leader allows it: stop-server.sh SECONDS_MAX
     set -eu
     # shellcheck source=packaging/helm/codis/files/functions.sh
     . /etc/codis/functions.sh
   
     self=127.0.0.1
     release=${POD%-group-*}
-    sibling() { echo "${POD%-*}-$1.$release-server"; }
   
-    # Asks the leader to promote a replica in this server's place, and not to promote this server.
-    announce() {
-        word=codis-stopping=$(field $self server run_id)
-        title=$(setting $self proc-title-template)
-        case $title in "" | *"$word"*) return ;; esac
-        ask $self config set proc-title-template "$title $word"
-    }
-  
-    # Whether no other server will ever take over.
-    is_last() {
-        [ "$replicas" = 0 ] && is_gone "$(sibling 1)" && return
+    # Whether no leader will ever answer.
+    is_uninstalled() {
         # An uninstallation deletes the Service.
         is_gone "$SERVER_NAME" && return
         # The deletion of a namespace does that only after all pods.
@@ -238,46 +166,26 @@ data:
         [ $(($(date +%s) - members_seen)) -ge 60 ]
     }
   
-    # A server ignores SIGTERM if it cannot write its files. Another one has the data by now.
-    stop_despite_errors() {
-        flags=$(setting $self shutdown-on-sigterm | sed 's/default//')
-        ask $self config set shutdown-on-sigterm "${flags:+$flags }force"
+    # Whether it is as it has started, or as a leader has released it. Then it gets no answer.
+    has_no_role() {
+        ask $self info replication | grep -qx role:master &&
+            ask $self acl users | tr '\n' ' ' | grep -vw codis-replica | grep -qE '\bdefault\b|LOADING'
     }
   
-    may_stop() {
-        # Redis ignores SIGTERM while it writes its first log after a sync.
-        [ "$(field $self persistence aof_rewrite_in_progress)" != 1 ] || return 1
-        # Kubernetes keeps this file up to date, but late.
-        replicas=$(cat /etc/codis/replicas)
-        is_last && return
-        if [ "$(field $self replication role)" = master ]; then
-            # A slow reply must not count as a missing user.
-            users=$(ask $self acl users)
-            echo "$users" | grep -qE '^(default$|LOADING)' && ! echo "$users" | grep -qx codis-replica
-            return
-        fi
-        for ordinal in $(seq 0 "$replicas"); do
-            other=$(sibling "$ordinal")
-            # An outdated name may lead to a server of another group.
-            if [ "$other" != "$SERVER_NAME" ] && is_admitted_master "$other" &&
-                [ "$(setting "$other" replica-announce-ip)" = "$other" ]; then
-                stop_despite_errors
-                return 0
-            fi
-        done
-        return 1
-    }
-  
-    members_seen=$(date +%s)
+    members_seen=$(date +%s) without_role=0
     deadline=$((members_seen + $1))
     while [ "$(date +%s)" -lt "$deadline" ]; do
-        announce
-        # Time for the leader to see that, and to end a promotion that it has begun.
-        sleep 2
-        may_stop && exit 0
+        add_word codis-asks
+        add_word "$(of_run codis-stopping)"
+        sleep 1
+        if is_answered codis-may-stop || is_uninstalled; then exit 0; fi
+        # Twice, because a replica that is being promoted has none for a moment.
+        if has_no_role; then without_role=$((without_role + 1)); else without_role=0; fi
+        [ $without_role -lt 2 ] || exit 0
     done
-    echo "no other server has taken over the group within $1 s, so this one stops anyway"
-    save_at_stop $self || echo "it cannot be told to save its data"
+    echo "the leader has not allowed the stop within $1 s, so the server saves its data and stops"
+    # The second is for Redis 6.2.
+    ask $self config set shutdown-on-sigterm save | grep -x OK || ask $self config set save '3600 1'
     exit 1
 ---
 apiVersion: v1

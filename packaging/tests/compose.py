@@ -32,7 +32,7 @@ def compose() -> None:
         container.start(service["image"], [it.replace("$$", "$") for it in command], env, folder)
         return container
 
-    running = {name: start(name) for name in services if name != "proxy"}
+    running = {name: start(name) for name in services if name not in ("proxy", "restore")}
     assert running["create"].process.wait(TIMEOUT_S) == 0
     proxy = start("proxy")
     healthy = (REPOSITORY / "packaging/docker/healthy").read_text()

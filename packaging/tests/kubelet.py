@@ -87,6 +87,9 @@ class Pod(threading.Thread):
                     env[variable["name"]] = secret[key["key"]].decode()
             else:
                 env[variable["name"]] = expand(variable.get("value", ""), env)
+        for first in self.spec.get("initContainers", []):
+            self.container.start(first["image"], first["command"], {}, "/")
+            assert self.container.process.wait() == 0, self.container.log.read_text()
         command = [expand(word, env) for word in self.main["command"] + self.main.get("args", [])]
         self.container.start(self.main["image"], command, env, self.main.get("workingDir", "/"))
 
@@ -122,7 +125,7 @@ class Pod(threading.Thread):
     def supervise(self) -> None:
         """Probes the container until it exits, or the pod is deleted."""
         probe, failures, due = self.main.get("readinessProbe"), 0, time.monotonic() + 1
-        self.report("Running")
+        self.report("Running", not probe)
         while self.container.process.poll() is None and not self.deleted.wait(0.2):
             if probe and time.monotonic() >= due:
                 due += probe["periodSeconds"]

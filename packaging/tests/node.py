@@ -16,6 +16,7 @@ TIMEOUT_S = 120
 DOMAIN = "default.svc.cluster.local"
 MOUNT_POINTS = "usr dev proc sys data var/lib/codis opt/codis opt/former opt/server"
 MOUNT_POINTS += " etc/codis etc/codis-auth etc/codis-tls etc/codis-pod etc/codis-zones"
+MOUNT_POINTS += " etc/codis-peer etc/ssl/certs tmp backups"
 
 
 def shell(script: str) -> None:
@@ -33,7 +34,7 @@ def eventually(what: str, holds: Callable[[], object]) -> None:
 
 def folder_of(image: str) -> str:
     """Where the programs of an image are. The machine's own Redis stands for an older server."""
-    if image == "codis:0.4":
+    if image in ("codis:0.4", "codis:0.5"):
         return "/opt/former"
     return {"codis": "/opt/codis", "redis": "/usr/bin"}.get(image.split(":")[0], "/opt/server/bin")
 
@@ -52,6 +53,7 @@ class Network:
             ip link set switch up
             mkdir image && cd image && mkdir -p {MOUNT_POINTS}
             for folder in bin lib lib64; do ln -s usr/$folder .; done
+            cp /etc/ssl/certs/ca-certificates.crt etc/ssl/certs
             echo 'hosts: files' >etc/nsswitch.conf
             echo 'search {DOMAIN}' >etc/resolv.conf
             printf '#!/bin/sh\\nexec "$@"\\n' >opt/docker-entrypoint.sh
@@ -102,7 +104,7 @@ class Container:
     def start(self, image: str, command: list[str], env: dict[str, str], folder: str) -> None:
         self.enter = ["nsenter", f"--net=/run/netns/{self.link}", "unshare", f"--root={self.link}"]
         self.enter.append(f"--wd={folder}")
-        self.env = {"PATH": f"{folder_of(image)}:/usr/bin:/opt", **env}
+        self.env = {"PATH": f"{folder_of(image)}:/usr/local/sbin:/usr/bin:/opt", **env}
         with self.log.open("a") as log:
             self.process = subprocess.Popen(
                 self.enter + command, env=self.env, stdout=log, stderr=log, start_new_session=True

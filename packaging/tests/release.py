@@ -1,6 +1,7 @@
 """A release of the chart in a cluster of its own, and what operators do with it."""
 
 import base64
+import copy
 import json
 import os
 import socket
@@ -43,41 +44,51 @@ class Release:
         network = Network(ipv6)
         self.api = ControlPlane(network, labels_pods)
         self.nodes = Nodes(self.api, network, zones)
+        self.name = "codis"
+
+    def another(self, name: str) -> "Release":
+        """A release in the same cluster."""
+        other = copy.copy(self)
+        other.name = name
+        return other
 
     def install(self, chart: str = CHART, **values: object) -> "Release":
         Path("quick.json").write_text(json.dumps(QUICK))
-        command = ("helm", "install", "codis", chart, "--wait", "-f", "quick.json", "-f", "-")
+        command = ("helm", "install", self.name, chart, "--wait", "-f", "quick.json", "-f", "-")
         succeed(*command, text=json.dumps(values))
         return self
 
     def try_upgrade(self, *options: str, **values: object) -> subprocess.CompletedProcess:
-        command = ("helm", "upgrade", "codis", CHART, "--reuse-values", "--wait", "-f", "-")
+        command = ("helm", "upgrade", self.name, CHART, "--reuse-values", "--wait", "-f", "-")
         return run(*command, *options, text=json.dumps(values))
 
     def upgrade(self, **values: object) -> None:
         done = self.try_upgrade(**values)
-        assert done.returncode == 0, done.stdout
+        assert done.returncode == 0, done.stdout + self.explanation()
+
+    def explanation(self) -> str:
+        return succeed("kubectl", "get", "pods", "--output=wide") + self.status().stdout
 
     def roll_back(self, *revision: str) -> None:
-        succeed("helm", "rollback", "codis", *revision, "--wait")
+        succeed("helm", "rollback", self.name, *revision, "--wait")
 
     def assert_refused(self, why: str, done_by: Any = None, **values: object) -> None:
         """Checks that an upgrade, or the function `done_by`, fails before it changes a pod."""
         pods, known = self.workers(), set(self.nodes.pods)
         done = done_by() if done_by else self.try_upgrade(**values)
-        hooks = [pod for uid, pod in self.nodes.pods.items() if uid not in known]
+        hooks = [pod for uid, pod in self.nodes.pods.items() if uid not in known and pod.container]
         said = done.stdout + "".join(pod.container.log.read_text() for pod in hooks)
         assert done.returncode != 0 and why in said, f"no {why!r} in: {said}"
         assert self.workers() == pods and not any(pod.deleted.is_set() for pod in pods)
 
     def servers(self) -> list[Pod]:
-        return self.nodes.running("-group-")
+        return self.nodes.running(f"{self.name}-group-")
 
     def members(self) -> list[Pod]:
-        return self.nodes.running("-meta-")
+        return self.nodes.running(f"{self.name}-meta-")
 
     def workers(self) -> list[Pod]:
-        return self.servers() + self.members() + self.nodes.running("-proxy-")
+        return self.servers() + self.members() + self.nodes.running(f"{self.name}-proxy-")
 
     def are_pods_ready(self) -> bool:
         for kind in ("statefulsets", "deployments"):
@@ -97,7 +108,7 @@ class Release:
                 "all is well", lambda: self.are_pods_ready() and not self.status().returncode
             )
         except AssertionError:
-            print(succeed("kubectl", "get", "pods", "--output=wide"), self.status().stdout)
+            print(self.explanation())
             raise
 
     def remove_lost_proxies(self) -> bool:
@@ -123,7 +134,7 @@ class Release:
         return self.nodes.running(servers[0]["addr"].split(".")[0])[0]
 
     def server_settings(self, name: str) -> set[str]:
-        script = f". /etc/codis/functions.sh; setting 127.0.0.1 {name}"
+        script = f". /etc/codis/functions.sh; ask 127.0.0.1 config get {name} | sed -n 2p"
         return {pod.container.run("sh", "-c", script).stdout.strip() for pod in self.servers()}
 
     def secret(self, name: str) -> dict[str, str]:
@@ -132,6 +143,6 @@ class Release:
 
     def connect(self) -> socket.socket:
         """Connects through the Service."""
-        ready = [address for service, _, address in self.nodes.endpoints() if service == "codis"]
-        ca = self.secret("codis-tls").get("ca.crt")
-        return log_in(ready, 19443 if ca else 19000, self.secret("codis")["session-auth"], ca)
+        ready = [address for service, _, address in self.nodes.endpoints() if service == self.name]
+        ca = self.secret(f"{self.name}-tls").get("ca.crt")
+        return log_in(ready, 19443 if ca else 19000, self.secret(self.name)["session-auth"], ca)

@@ -10,6 +10,7 @@ import time
 import yaml
 from compose import compose  # noqa: F401
 from control_plane import NAMESPACE, ControlPlane
+from disasters import backs_up_and_restores, switches_over_and_rolls_both  # noqa: F401
 from load import DISCONNECTED, call, checked_load
 from node import Network, assert_off_command_lines, eventually
 from release import CHART, REPOSITORY, SERVER_CONFIG, Release, run, succeed
@@ -162,12 +163,12 @@ def keeps_the_data_of_a_single_server() -> None:
     release.try_upgrade("--no-hooks", "--wait=hookOnly", server=config("no-such-line 1"))
     eventually("it has stopped", lambda: not release.servers())
     assert release.try_upgrade(server=config("dbfilename other.rdb")).returncode != 0
-    check = [pod for pod in release.nodes.pods.values() if "-check-" in pod.name][-1]
+    check = [pod for pod in release.nodes.pods.values() if "-drain-" in pod.name][-1]
     assert "no server of group 1 answers" in check.container.log.read_text()
     assert release.try_upgrade("--no-hooks", server=config("")).returncode == 0
     succeed("kubectl", "scale", "statefulset", "codis-group-1", "--replicas=0")
     succeed("kubectl", "wait", "pod", "codis-group-1-0", "--for=delete")
-    release.assert_refused("no pod of codis-group-1 runs", server=config("dbfilename other.rdb"))
+    release.assert_refused("no server of group 1 answers", server=config("dbfilename other.rdb"))
 
 
 def scales_and_rolls_back() -> None:
@@ -289,7 +290,7 @@ def changes_the_password() -> None:
     )
 
 
-def upgrades_from_the_last_release() -> None:
+def upgrades_from_0_4() -> None:
     release = Release().install(os.environ["FORMER_CHART"], image="codis:0.4")
     release.settle()
     with checked_load(release.connect) as errors:
@@ -302,6 +303,21 @@ def upgrades_from_the_last_release() -> None:
     )
     release.settle()
     eventually("any node or zone may fail", lambda: not fatal_losses(release))
+
+
+def upgrades_from_0_5() -> None:
+    release = Release().install(os.environ["FORMER_CHART"], image="codis:0.5")
+    release.settle()
+    release.assert_refused("set image to a newer release")
+    with checked_load(release.connect) as errors:
+        # The old pods stop with the new scripts, perhaps before there is a new leader.
+        old = release.servers()
+        release.upgrade(image="codis:next", server=config("hz 20"))
+        assert not set(old) & set(release.servers())
+        assert set(errors) <= {DISCONNECTED}, errors
+    eventually(
+        "all is well", lambda: release.remove_lost_proxies() and not release.status().returncode
+    )
 
 
 def keeps_the_pipelines_of_0_4() -> None:

@@ -110,8 +110,26 @@ fn in_kubernetes_the_helm_chart_changes_the_password() {
 
 #[test]
 #[ignore = "runs in make test-full"]
-fn in_kubernetes_the_helm_chart_upgrades_from_the_last_release() {
-    passes_in_namespaces("scripts/test-chart.sh upgrades_from_the_last_release");
+fn in_kubernetes_the_helm_chart_upgrades_from_0_4() {
+    passes_in_namespaces("scripts/test-chart.sh upgrades_from_0_4");
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn in_kubernetes_the_helm_chart_upgrades_from_0_5() {
+    passes_in_namespaces("scripts/test-chart.sh upgrades_from_0_5");
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn in_kubernetes_the_helm_chart_backs_up_and_restores() {
+    passes_in_namespaces("scripts/test-chart.sh backs_up_and_restores");
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn in_kubernetes_the_helm_chart_switches_over_and_rolls_both() {
+    passes_in_namespaces("scripts/test-chart.sh switches_over_and_rolls_both");
 }
 
 #[test]

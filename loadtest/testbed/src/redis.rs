@@ -161,6 +161,12 @@ impl Redis {
         self.wait_until_ready();
     }
 
+    /// Like [`Redis::restart_with`], but as another program.
+    pub fn restart_as(&mut self, program: PathBuf, snapshot: Option<&[u8]>) {
+        self.options.program = Some(program);
+        self.restart_with(snapshot);
+    }
+
     /// Like [`Redis::restart_with`], but at another IP address.
     pub fn restart_at(&mut self, host: &'static str, snapshot: Option<&[u8]>) {
         self.options.host = host;

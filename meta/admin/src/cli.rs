@@ -1,9 +1,10 @@
 //! The command line. Each group of commands is defined beside its implementation, in `commands`.
 
 use crate::commands::{
-    Apply, BackupCommand, ConfigCommand, Create, GroupCommand, Import, KeysCommand, LossCommand,
-    MetaCommand, OperationCommand, PlacementCommand, ProxyCommand, RiskCommand, Scale,
-    SentinelCommand, SlotsCommand, SpareCommand, StandbyCommand, UserCommand, Verify,
+    Apply, BackupCommand, ConfigCommand, Create, GroupCommand, HelmCommand, Import, KeysCommand,
+    LossCommand, MaintenanceCommand, MetaCommand, OperationCommand, PlacementCommand, ProxyCommand,
+    RiskCommand, Scale, SentinelCommand, SlotsCommand, SpareCommand, StandbyCommand, UserCommand,
+    Verify,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -131,6 +132,9 @@ pub(crate) enum Command {
     /// What is running: moves, syncs, plans, backups, imports and others
     #[command(subcommand, after_help = "Example:\n  codis-admin operation list")]
     Operation(OperationCommand),
+    /// Stop a machine without a failed request, for example for an upgrade
+    #[command(subcommand, after_help = "Example:\n  codis-admin maintenance begin 10.0.1.1")]
+    Maintenance(MaintenanceCommand),
     /// Writes that groups have lost, or may have lost
     #[command(subcommand, after_help = "Example:\n  codis-admin loss list")]
     Loss(LossCommand),
@@ -203,6 +207,9 @@ pub(crate) enum Command {
     /// Compare the data of another Redis or a Redis Cluster with this product, key by key
     #[command(after_help = "Example:\n  codis-admin verify --from redis://10.0.0.1:6379")]
     Verify(Verify),
+    /// What the pods of the Helm chart run
+    #[command(subcommand, hide = true, after_help = "Example:\n  codis-admin helm ready")]
+    Helm(HelmCommand),
     /// Print a shell completion script
     #[command(
         after_help = "Example:\n  codis-admin completion bash > /etc/bash_completion.d/codis-admin"

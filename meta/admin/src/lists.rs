@@ -5,7 +5,7 @@ use codis_service::address::plain;
 
 /// The items of one argument.
 #[derive(Debug, Clone)]
-pub(crate) struct List<T>(Vec<T>);
+pub(crate) struct List<T>(pub(crate) Vec<T>);
 
 /// The items of all arguments.
 pub(crate) fn joined<T>(lists: Vec<List<T>>) -> Vec<T> {

@@ -113,6 +113,7 @@ impl Cli {
         override_secret(&mut config.product_auth, &self.product_auth, "CODIS_PRODUCT_AUTH")?;
         override_secret(&mut config.product_auth_also, &None, "CODIS_PRODUCT_AUTH_ALSO")?;
         override_secret(&mut config.viewer_auth, &None, "CODIS_VIEWER_AUTH")?;
+        override_secret(&mut config.standby_auth, &None, "CODIS_STANDBY_AUTH")?;
         if let Some((name, given)) = self.coordinator.given() {
             name.clone_into(&mut config.coordinator_name);
             (config.coordinator_addr, config.coordinator_auth) = (given.addr, given.auth);

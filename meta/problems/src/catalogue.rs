@@ -512,6 +512,36 @@ table! { (Severity, Effect, Remedy);
     MasterAwaitsSuccessor { server, group } Note None CheckServer
         "master {server} of group {group} is about to be stopped, and waits for a replica that is in sync. Start one"
         "组 {group} 的主节点 {server} 即将停止，正在等待一个已同步的从节点。请启动一个从节点";
+    StopLeavesNoServer { group } Note None None
+        "group {group} has no other server: add a replica on another machine"
+        "组 {group} 没有其他服务器：请在另一台机器上添加从节点";
+    StopLeavesTooFewReplicas { group, count, wanted } Note None None
+        "a write to group {group} needs {wanted} of its replicas, and {count} would be in sync: add or start one"
+        "组 {group} 的写入需要 {wanted} 个从节点，而届时只有 {count} 个已同步：请添加或启动从节点";
+    StopLosesWrites { server, group } Note None CheckServer
+        "{server} has writes that the master of group {group} lacks: save them, and sync it"
+        "{server} 上有组 {group} 的主节点所缺少的写入：请先保存，再同步它";
+    StopAwaitsLog { server } Note None None
+        "{server} is writing its append-only file"
+        "{server} 正在写入 AOF 文件";
+    StopAwaitsLeader { member } Note None ListMembers
+        "member {member} is still the leader"
+        "成员 {member} 仍是领导者";
+    StopLeavesNoMajority { count, total } Note None ListMembers
+        "{count} of {total} members would run, which is no majority: start or add members"
+        "届时 {total} 个成员中只有 {count} 个在运行，不足多数：请启动或添加成员";
+    StopLeavesNoProxy {} Note None ListProxies
+        "no proxy would run: start one on another machine"
+        "届时没有代理在运行：请在另一台机器上启动代理";
+    StopLeavesNoQuorum { count } Note None None
+        "{count} sentinels would run, which is no quorum: start or add sentinels"
+        "届时只有 {count} 个哨兵在运行，不足法定数量：请启动或添加哨兵";
+    ServerNotBack { server, group } Note None CheckServer
+        "{server} of group {group} is down, or not in sync"
+        "组 {group} 的 {server} 已宕机，或尚未同步";
+    ProxyNotBack { address } Note None ListProxies
+        "the proxy with the admin address {address} is not online"
+        "管理地址为 {address} 的代理不在线";
     NoSpareFits { server, group, size } Risk None ListSpares
         "replica {server} of group {group} is down, and no spare can replace it. Add one with at least {size} of \
          memory and the master's release or a newer one, on another host and in another zone than the master"

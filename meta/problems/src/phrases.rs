@@ -20,12 +20,18 @@ table! { ();
     OperationBackup { url } "the backup to {url}" "到 {url} 的备份";
     OperationImport { source } "the import from {source}" "从 {source} 的导入";
     OperationRestore { source } "the restore from {source}" "从 {source} 的数据恢复";
+    OperationMaintenance { machine } "the maintenance of {machine}" "{machine} 的维护";
+    ProgressOfMaintenance { time } "until {time} at the latest" "最迟到 {time}";
     ProgressOfMove { count, total, group }
         "group {group} has sent {count} of about {total} keys" "组 {group} 已发送约 {total} 个键中的 {count} 个";
     ProgressOfBackup { count, total } "{count} of {total} snapshots" "{total} 个快照中的 {count} 个";
     ProgressOfImport { count } "{count} keys" "{count} 个键";
 
     // The history: see `describe` in `meta/state/src/changes.rs`.
+    MaintenanceBegun { machine } "the maintenance of {machine} begins" "{machine} 的维护已开始";
+    MaintenanceEnded { machine } "the maintenance of {machine} is over" "{machine} 的维护已结束";
+    MaintenanceExpired { machine }
+        "the maintenance of {machine} has reached its time limit" "{machine} 的维护已到达时限";
     ImportBegun { source } "an import from {source} begins" "从 {source} 的导入已开始";
     RestoreBegun { source } "a restore from {source} begins" "从 {source} 的数据恢复已开始";
     ImportResumed { source } "the copy from {source} is running again" "从 {source} 的复制已重新运行";

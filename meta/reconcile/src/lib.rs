@@ -66,6 +66,7 @@ pub use membership::join::Fit;
 pub use membership::spares::{Reset, only_copy};
 pub use moves::{KeySample, SlotWeight};
 pub use sentinels::{SentinelSeen, masters_named_by};
+pub use server::announced::Answer;
 pub use server::findings::FINDINGS;
 pub use server::problems::{is_misdirected, is_serving, remarks};
 pub use server::versions::{can_follow, can_restore};

@@ -96,6 +96,8 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::ImportChange(change) => imports::change(data, change),
         Change::EvictionAllow(change) => eviction::allow(data, change),
         Change::CopiesFound(change) => recovery::note_copies(data, change),
+        Change::MaintenanceBegin(change) => crate::maintenance::begin(data, change, now),
+        Change::MaintenanceEnd(change) => crate::maintenance::end(data, change),
         Change::Flush(_) => version::need(data, version::V5, "flushes cannot be recorded"),
     }?;
     Ok(0)
@@ -142,6 +144,8 @@ pub fn is_for_operators(change: &Change) -> bool {
             | Change::GoalCancel(_)
             | Change::SpareRemove(_)
             | Change::EvictionAllow(_)
+            | Change::MaintenanceBegin(_)
+            | Change::MaintenanceEnd(_)
     )
 }
 
@@ -308,6 +312,15 @@ pub fn describe(change: &Change) -> Phrase {
         Change::Flush(it) => flushed(it),
         Change::ImportChange(it) => imported(it),
         Change::EvictionAllow(it) => phrase!(EvictionAllowed { group: it.group }),
+        Change::MaintenanceBegin(it) => {
+            phrase!(MaintenanceBegun {
+                machine: it.maintenance.clone().unwrap_or_default().machine
+            })
+        }
+        Change::MaintenanceEnd(it) => match it.until_unix_ms {
+            0 => phrase!(MaintenanceEnded { machine: it.machine }),
+            _ => phrase!(MaintenanceExpired { machine: it.machine }),
+        },
         Change::CopiesFound(it) => {
             phrase!(CopiesFound { slots: ranges(it.slots.keys().copied()), group: it.group })
         }

@@ -43,7 +43,7 @@ macro_rules! rows {
         $subject:literal $old:literal $new:literal;)*) => {
         /// All that depends on the setting.
         pub const ROWS: &[Row] =
-            &[$(Row { since: $since, subject: $subject, old: $old, new: $new },)* CHART];
+            &[$(Row { since: $since, subject: $subject, old: $old, new: $new },)*];
 
         impl Compatibility {
             $(#[$doc]
@@ -197,16 +197,13 @@ rows! {
         "`write_acks`, `script_keys`, and notifications of keys and maintenance, at a standby"
         "they are its own, and `status` names differences"
         "they follow the primary, and cannot be changed at the standby";
+    /// Whether the Helm chart refuses downtime, prunes, and waits for the product.
+    is_chart_strict: bool = false, since V5 true,
+        "the Helm chart"
+        "it restarts servers without replicas, keeps removed settings, and waits only for pods"
+        "such a restart needs `server.allowDowntime`, removed settings are reset, removed \
+         replicas are emptied, and `--wait` includes slots";
 }
-
-/// The chart's hooks read the setting themselves, so this row has no value.
-const CHART: Row = Row {
-    since: V5,
-    subject: "the Helm chart",
-    old: "it restarts servers without replicas, keeps removed settings, and waits only for pods",
-    new: "such a restart needs `server.allowDowntime`, removed settings are reset, removed \
-          replicas are emptied, and `--wait` includes slots",
-};
 
 /// That of a new product.
 impl Default for Compatibility {

@@ -31,6 +31,7 @@ pub mod imports;
 pub mod invariants;
 pub mod limits;
 pub mod losses;
+pub mod maintenance;
 mod members;
 mod old_versions;
 pub mod operations;

@@ -64,7 +64,8 @@ pub(super) fn begin(data: &mut pb::State, change: &pb::GroupPromoteBegin) -> Res
     Refusal::unless(group.servers[position].sync.is_none(), Code::SyncUnderWay, || {
         format!("{target} is waiting for a sync: wait for it to finish, or promote another replica")
     })?;
-    operations::admit(data, Wanted::Promotion, &Scope::of_groups([group.id]))?;
+    let scope = Scope { servers: vec![target.clone()], ..Scope::of_groups([group.id]) };
+    operations::admit(data, Wanted::Promotion, &scope)?;
     identity::refuse_twins(data, &[group.id].into())?;
     let previous = group.servers[0].address.clone();
     // Proxies see the lock, so this change creates the next epoch.

@@ -148,6 +148,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
     goal::give_up(&mut restored);
     spares::revoke_consents(&mut restored);
     restored.spares.retain(|_, spare| !spare.leaves && spare.former.is_none());
+    restored.maintenances.clear();
     for proxy in restored.proxies.values_mut() {
         proxy.set_presence(pb::Presence::Lost);
         (proxy.acked_epoch, proxy.fenced_epoch, proxy.lost_epoch) = (0, 0, 0);

@@ -176,7 +176,13 @@ impl State {
             need(&self.data, V5, "a whole database cannot be placed")?;
         }
         // Older members would refuse these as malformed, and newer ones by their version.
-        if let Some(Change::ImportChange(_) | Change::EvictionAllow(_)) = command.change {
+        if let Some(
+            Change::ImportChange(_)
+            | Change::EvictionAllow(_)
+            | Change::MaintenanceBegin(_)
+            | Change::MaintenanceEnd(_),
+        ) = command.change
+        {
             need(&self.data, V6, "this change cannot be made")?;
         }
         // A member that has not received the state yet does not know the version.

@@ -20,14 +20,46 @@ serverSettings: {}
 # `placement` lists all placement rules, such as [{program: "*"}, {keys: "cart:<user>:*", tag: "<user>"}].
 # Without it, the chart leaves the rules alone.
 
+# `users` lists all users of the proxies: docs/reference/users.md. Without it, the chart leaves them alone.
+# users:
+#   - name: shop
+#     rules: on ~shop:* +@all -@dangerous
+#     passwords: [{secret: shop, key: password}]
+#     requestsPerSecond: 10000    # also mbPerSecond and connections
+
+backup:
+  # `to: s3://BUCKET/PREFIX` or `to: file:///backups/NAME` sets the schedule, and `to: ""` ends it. Without `to`, the
+  # chart leaves the schedule alone.
+  every: 24h
+  keep: 7d
+  # Lets an upgrade set a `keep` that deletes backups at once.
+  allowExpiry: false
+  continuous: false
+  # For S3. The Secret has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For a role, set meta.serviceAccountName.
+  endpoint: ""
+  region: ""
+  existingSecret: ""
+  # A claim that all members can write to at once. It is mounted at /backups.
+  existingClaim: ""
+  # A pod for `codis-admin backup restore`, with the servers' image and resources.
+  restorePod: false
+
+standby:
+  # The members of a primary, as HOST:PORT. A product that is in no pair becomes its standby.
+  primary: []
+  # Where the primary reaches these members, if it cannot resolve the names of their pods.
+  advertise: []
+  # With TLS, at both sites: a Secret whose ca.crt is the CA of the other site.
+  caSecret: ""
+
 # Before Kubernetes 1.35, pods do not know their zone. With `lookUpZones: true`, Helm lists the nodes for them, which
 # needs the permission. Without that value, Helm lists them only if it did so for the installed revision.
 
 # A changed password restarts the members and proxies that use it. Their pods show its checksum, so choose long random
 # passwords. Servers keep running: the Job `codis-passwords` changes theirs.
 auth:
-  # A Secret with the key `auth`, and optionally `auth-also`, `session-auth` and `viewer-auth`. It replaces the
-  # passwords below.
+  # A Secret with the key `auth`, and optionally `auth-also`, `session-auth`, `viewer-auth` and `standby-auth`. It
+  # replaces the passwords below.
   existingSecret: ""
   # Raise it after each change of that Secret, to put the change into effect.
   revision: 0
@@ -40,6 +72,8 @@ auth:
   session: ""
   # The password of the web page's read-only login. If empty, there is no such login.
   viewer: ""
+  # The password of the link between a primary and its standby, the same at both. If empty, it is `product`.
+  standby: ""
 
 tls:
   # TLS for applications, members and servers. It cannot change after the installation.
@@ -71,6 +105,10 @@ meta:
     limits: {memory: 512Mi}
   nodeSelector: {}
   tolerations: []
+  serviceAccountName: ""
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
 proxy:
   count: 2
@@ -88,6 +126,10 @@ proxy:
     limits: {memory: 2Gi}
   nodeSelector: {}
   tolerations: []
+  serviceAccountName: ""
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
 server:
   image: docker.io/valkey/valkey:9.1
@@ -115,3 +157,7 @@ server:
     limits: {memory: 4Gi}
   nodeSelector: {}
   tolerations: []
+  serviceAccountName: ""
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []

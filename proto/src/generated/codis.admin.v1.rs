@@ -130,6 +130,29 @@ pub struct Status {
     /// The addresses of the members, proxies and servers that `ClockOff` is about.
     #[prost(string, repeated, tag = "24")]
     pub clocks_off: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "25")]
+    pub maintenances: ::prost::alloc::vec::Vec<super::super::meta::v1::Maintenance>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckMaintenanceRequest {
+    /// An IP address, a host name, an announced name, or the address of one server.
+    #[prost(string, tag = "1")]
+    pub machine: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MaintenanceCheck {
+    /// What runs there. It has a time limit if the maintenance has begun.
+    #[prost(message, optional, tag = "1")]
+    pub maintenance: ::core::option::Option<super::super::meta::v1::Maintenance>,
+    /// Why the product cannot do without it.
+    #[prost(message, repeated, tag = "2")]
+    pub obstacles: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    /// What must happen before it stops.
+    #[prost(message, repeated, tag = "3")]
+    pub waits: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+    /// Its processes that are down, or not in sync.
+    #[prost(message, repeated, tag = "4")]
+    pub absences: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListOperationsRequest {}
@@ -2003,6 +2026,31 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "ChangeImport"));
             self.inner.unary(req, path, codec).await
         }
+        /// Whether a machine may stop, and whether it is back. `Change` begins and ends its maintenance.
+        pub async fn check_maintenance(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckMaintenanceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MaintenanceCheck>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/CheckMaintenance",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "CheckMaintenance"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Makes a change that needs nothing but the rules of the replicated state: creates or removes a
         /// group, removes a server, allows reads from a replica, sets how many replicas must confirm a
         /// write, takes slots offline, cancels moves, sets or cancels the goal, removes a spare, or
@@ -3366,6 +3414,14 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ChangeImportRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
+        /// Whether a machine may stop, and whether it is back. `Change` begins and ends its maintenance.
+        async fn check_maintenance(
+            &self,
+            request: tonic::Request<super::CheckMaintenanceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MaintenanceCheck>,
+            tonic::Status,
+        >;
         /// Makes a change that needs nothing but the rules of the replicated state: creates or removes a
         /// group, removes a server, allows reads from a replica, sets how many replicas must confirm a
         /// write, takes slots offline, cancels moves, sets or cancels the goal, removes a spare, or
@@ -3968,6 +4024,51 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ChangeImportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/CheckMaintenance" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckMaintenanceSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::CheckMaintenanceRequest>
+                    for CheckMaintenanceSvc<T> {
+                        type Response = super::MaintenanceCheck;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckMaintenanceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::check_maintenance(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckMaintenanceSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -143,6 +143,30 @@ pub struct State {
     /// The highest `Pairing.id` that the product has had. Since cluster version 6.
     #[prost(uint64, tag = "41")]
     pub pairing_id_last: u64,
+    /// By `Maintenance.machine`. Since cluster version 6.
+    #[prost(btree_map = "string, message", tag = "42")]
+    pub maintenances: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Maintenance,
+    >,
+}
+/// A machine that may be stopped. It lists its processes, because a later leader cannot ask them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Maintenance {
+    /// As the operator has named it: a machine, or the address of one server.
+    #[prost(string, tag = "1")]
+    pub machine: ::prost::alloc::string::String,
+    /// The addresses of its servers and spares.
+    #[prost(string, repeated, tag = "2")]
+    pub servers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<u64>,
+    /// The admin addresses of its proxies.
+    #[prost(string, repeated, tag = "4")]
+    pub proxies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When the leader ends it.
+    #[prost(uint64, tag = "5")]
+    pub until_unix_ms: u64,
 }
 /// A command that writes keys through the proxies: `import`, or `backup restore`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1829,7 +1853,7 @@ pub struct Command {
     pub goal_step: ::core::option::Option<GoalStep>,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75, 76, 77, 78, 79, 80, 81"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75, 76, 77, 78, 79, 80, 81, 82, 83"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -1976,7 +2000,29 @@ pub mod command {
         EvictionAllow(super::EvictionAllow),
         #[prost(message, tag = "81")]
         CopiesFound(super::CopiesFound),
+        #[prost(message, tag = "82")]
+        MaintenanceBegin(super::MaintenanceBegin),
+        #[prost(message, tag = "83")]
+        MaintenanceEnd(super::MaintenanceEnd),
     }
+}
+/// Begins or prolongs a maintenance, as `CheckMaintenance` has returned it. Since cluster version 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MaintenanceBegin {
+    #[prost(message, optional, tag = "1")]
+    pub maintenance: ::core::option::Option<Maintenance>,
+    /// Its time limit.
+    #[prost(uint64, tag = "2")]
+    pub seconds: u64,
+}
+/// Since cluster version 6.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MaintenanceEnd {
+    #[prost(string, tag = "1")]
+    pub machine: ::prost::alloc::string::String,
+    /// Not 0 if the time limit has passed: that limit. A maintenance with another one goes on.
+    #[prost(uint64, tag = "2")]
+    pub until_unix_ms: u64,
 }
 /// The goal from which a step was derived. The step is refused if that has ended or changed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3347,6 +3393,7 @@ pub enum RefusalCode {
     BackupUnderWay = 45,
     ImportUnderWay = 46,
     ImportUnknown = 47,
+    MaintenanceUnderWay = 48,
 }
 impl RefusalCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -3403,6 +3450,7 @@ impl RefusalCode {
             Self::BackupUnderWay => "REFUSAL_CODE_BACKUP_UNDER_WAY",
             Self::ImportUnderWay => "REFUSAL_CODE_IMPORT_UNDER_WAY",
             Self::ImportUnknown => "REFUSAL_CODE_IMPORT_UNKNOWN",
+            Self::MaintenanceUnderWay => "REFUSAL_CODE_MAINTENANCE_UNDER_WAY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3456,6 +3504,7 @@ impl RefusalCode {
             "REFUSAL_CODE_BACKUP_UNDER_WAY" => Some(Self::BackupUnderWay),
             "REFUSAL_CODE_IMPORT_UNDER_WAY" => Some(Self::ImportUnderWay),
             "REFUSAL_CODE_IMPORT_UNKNOWN" => Some(Self::ImportUnknown),
+            "REFUSAL_CODE_MAINTENANCE_UNDER_WAY" => Some(Self::MaintenanceUnderWay),
             _ => None,
         }
     }

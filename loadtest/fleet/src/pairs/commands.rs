@@ -164,7 +164,7 @@ pub(super) fn hold(product: &mut Product<'_>, kind: Kind, wanted: Wanted) -> Che
         Kind::Restore => {
             drop(product.servers[2].client().run("CONFIG SET min-replicas-to-write 9"))
         }
-        Kind::Recovery | Kind::Import => {}
+        Kind::Recovery | Kind::Import | Kind::Maintenance => {}
     }
     let earlier = match kind {
         Kind::Promotion => promote(product, ""),
@@ -188,6 +188,11 @@ pub(super) fn hold(product: &mut Product<'_>, kind: Kind, wanted: Wanted) -> Che
             command(line, |it| it.has_keys("shared", "imported"))
         }
         Kind::Restore => restore(product),
+        // The leader would undo a failover to a server in maintenance.
+        Kind::Maintenance => {
+            let replica = &product.group(if wanted == Wanted::Failover { 2 } else { 1 }).0[1];
+            command(format!("maintenance begin {replica}"), |_| true)
+        }
     };
     let earlier = spawn(product, "earlier-command", earlier);
     // Nothing holds a failover for long, so it may be over before it is seen.
@@ -231,7 +236,15 @@ pub(super) fn release(product: &mut Product<'_>, kind: Kind, earlier: &Begun) ->
         Kind::Recovery => product.cluster.proxies.iter_mut().for_each(|proxy| proxy.restart()),
         Kind::Import => earlier.process.terminate(),
         Kind::Restore => earlier.process.thaw(),
-        Kind::Sync => {}
+        Kind::Sync | Kind::Maintenance => {}
+    }
+    Ok(())
+}
+
+pub(super) fn end_maintenances(product: &Product<'_>) -> Checked {
+    for maintenance in items(&product.json("status")["maintenances"]) {
+        let machine = maintenance["machine"].as_str().unwrap_or_default();
+        product.must(&format!("maintenance end {machine} --wait 60"))?;
     }
     Ok(())
 }
@@ -290,6 +303,10 @@ pub(super) fn begin(product: &mut Product<'_>, wanted: Wanted, kind: Kind) -> Be
             command(line, move |it| it.has_keys(prefix, "imported"))
         }
         Wanted::Restore => restore(product),
+        Wanted::Maintenance => {
+            let master = product.group(2).0[0].clone();
+            command(format!("maintenance begin {master}"), move |it| it.group(2).0[0] != master)
+        }
     };
     spawn(product, "later-command", later)
 }

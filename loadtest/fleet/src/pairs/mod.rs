@@ -59,6 +59,7 @@ pub(crate) fn run(
     if !has_succeeded {
         check_failure(kind, wanted, &later)?;
     }
+    commands::end_maintenances(&product)?;
     clients.pause();
     wait("the writers pause", || clients.are_idle())?;
     product.await_rest()?;

@@ -225,6 +225,30 @@ impl Session {
         }
     }
 
+    /// Whether the product has the schedule that a command would set.
+    pub(super) async fn is_scheduled(&mut self, command: &BackupCommand) -> Result<bool, Failure> {
+        let BackupCommand::Schedule { to, every, keep, continuous, .. } = command else {
+            return Ok(false);
+        };
+        let present = self.backups().await?.stored.and_then(|stored| stored.schedule);
+        let present = present.map(|it| (it.url, it.every_s, it.keep_s, it.continuous));
+        Ok(present == to.clone().map(|url| (url, *every, keep.seconds, *continuous)))
+    }
+
+    /// Whether the schedule that a command would set deletes backups which are kept now.
+    pub(super) async fn expires_backups(
+        &mut self,
+        command: &BackupCommand,
+    ) -> Result<bool, Failure> {
+        let BackupCommand::Schedule { to: Some(url), every, keep, .. } = command else {
+            return Ok(false);
+        };
+        let (url, every_s, keep_s) = (url.clone(), *every, keep.seconds);
+        let new = meta::BackupSchedule { url, every_s, keep_s, ..Default::default() };
+        Ok(!self.is_scheduled(command).await?
+            && self.effect_on_backups(&new).await? == RetentionEffect::MayDelete)
+    }
+
     async fn backups(&mut self) -> Result<api::BackupStatus, Failure> {
         Ok(self.client.call(api::GetBackupsRequest {}, Api::get_backups).await?)
     }

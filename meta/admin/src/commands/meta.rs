@@ -117,7 +117,7 @@ impl Session {
         }
     }
 
-    async fn list_members(&mut self) -> Result<api::Members, Failure> {
+    pub(super) async fn list_members(&mut self) -> Result<api::Members, Failure> {
         let request = api::GetMembersRequest { local: false };
         Ok(self.client.call(request, Api::get_members).await?)
     }

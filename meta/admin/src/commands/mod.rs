@@ -5,10 +5,12 @@ mod backup;
 mod config;
 mod goal;
 mod group;
+mod helm;
 mod import;
 mod import_record;
 mod keys;
 mod loss;
+mod maintenance;
 mod meta;
 mod moves;
 mod operation;
@@ -31,9 +33,11 @@ mod watch;
 pub(crate) use backup::BackupCommand;
 pub(crate) use config::ConfigCommand;
 pub(crate) use group::GroupCommand;
+pub(crate) use helm::HelmCommand;
 pub(crate) use import::{Import, Verify};
 pub(crate) use keys::KeysCommand;
 pub(crate) use loss::LossCommand;
+pub(crate) use maintenance::MaintenanceCommand;
 pub(crate) use meta::MetaCommand;
 pub(crate) use operation::OperationCommand;
 pub(crate) use placement::PlacementCommand;
@@ -78,7 +82,8 @@ pub(crate) struct Session {
 pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
     let output = Output::new(cli.json);
     let timeout = cli.group.timeout;
-    let mut session = Session { client: connect(cli.group)?, output, timeout };
+    let password = password(&cli.group)?;
+    let mut session = Session { client: connect(cli.group, &password)?, output, timeout };
     match cli.command {
         Command::Status { check } => session.status(check).await,
         Command::Create(create) => session.create(create).await,
@@ -88,6 +93,7 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Adopt { dashboard, consent } => session.adopt(&dashboard, consent).await,
         Command::Spare(command) => session.spare(command).await,
         Command::Operation(command) => session.operation(command).await,
+        Command::Maintenance(command) => session.maintenance(command).await,
         Command::Loss(command) => session.loss(command).await,
         Command::Risk(command) => session.risk(command).await,
         Command::User(command) => session.user(command).await,
@@ -106,14 +112,15 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Top { interval, once } => {
             top::run(&mut session.client, &session.output, interval, once).await
         }
+        Command::Helm(command) => session.helm(command, &password).await,
         Command::History => session.history().await,
         Command::Watch { all } => session.watch(all).await,
         Command::Completion { .. } => Ok(()),
     }
 }
 
-fn connect(group: Group) -> Result<Client, Failure> {
-    let token = Token::new(&password(&group)?).map_err(|error| Failure::Said(error.to_string()))?;
+fn connect(group: Group, password: &str) -> Result<Client, Failure> {
+    let token = Token::new(password).map_err(|error| Failure::Said(error.to_string()))?;
     let members: Vec<String> = group.meta.into_iter().filter(|text| !text.is_empty()).collect();
     for member in &members {
         codis_service::address::check_server(member)

@@ -26,7 +26,7 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
 const PLANS_MAX: usize = 5;
 
 /// How a plan is carried out.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct Order {
     /// Agree that this server's keys are deleted; --confirm alone deletes no last copy
     #[arg(long, value_name = "ADDR", value_parser = lists::addresses)]
@@ -101,7 +101,14 @@ pub(crate) struct Apply {
     order: Order,
 }
 
-fn request(mode: Mode, declared: api::Declaration) -> api::PlanShapeRequest {
+impl Order {
+    /// That of `--confirm`, perhaps with `--detach`.
+    pub(super) fn confirmed(detach: bool) -> Self {
+        Self { confirm: true, detach, ..Self::default() }
+    }
+}
+
+pub(super) fn request(mode: Mode, declared: api::Declaration) -> api::PlanShapeRequest {
     api::PlanShapeRequest {
         mode: mode.into(),
         declaration: Some(declared),
@@ -153,19 +160,32 @@ impl Session {
     /// Reads a declaration. Its errors show without a connection.
     async fn read(&mut self, file: &Path) -> Result<api::Declaration, Failure> {
         let path = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
-        let failure = |why: String| Failure::Said(format!("cannot use {}: {why}", file.display()));
-        let text = codis_service::text_file::read(path).map_err(|why| failure(why.to_string()))?;
+        let name = file.display().to_string();
+        let text = codis_service::text_file::read(path);
+        let text = text.map_err(|why| Failure::Said(format!("cannot use {name}: {why}")))?;
+        self.declaration(&name, &text).await
+    }
+
+    pub(super) async fn declaration(
+        &mut self,
+        name: &str,
+        text: &str,
+    ) -> Result<api::Declaration, Failure> {
+        let failure = |why: String| Failure::Said(format!("cannot use {name}: {why}"));
         let declared =
-            declaration::parse(&text, &declaration::Product::default()).map_err(failure)?;
+            declaration::parse(text, &declaration::Product::default()).map_err(failure)?;
         if declared.placement.is_none() {
             return Ok(declared);
         }
         let (compatibility, rules) = (self.compatibility().await?, self.last_rules().await?);
-        declaration::parse(&text, &declaration::Product { compatibility, rules }).map_err(failure)
+        declaration::parse(text, &declaration::Product { compatibility, rules }).map_err(failure)
     }
 
     /// Fails unless a plan has nothing to do, and no slot moves.
-    async fn check_shape(&mut self, request: api::PlanShapeRequest) -> Result<(), Failure> {
+    pub(super) async fn check_shape(
+        &mut self,
+        request: api::PlanShapeRequest,
+    ) -> Result<(), Failure> {
         let plan = self.client.call_for(PLAN_TIME, request, Api::plan_shape).await?;
         let obstacles = plan.obstacles.iter().map(output::problem);
         let mut left: Vec<String> = obstacles.chain(plan.steps.clone()).collect();
@@ -190,7 +210,7 @@ impl Session {
     }
 
     /// Makes a plan. New servers get the timeout to start.
-    async fn plan_shape(
+    pub(super) async fn plan_shape(
         &mut self,
         request: &api::PlanShapeRequest,
     ) -> Result<api::ShapePlan, Failure> {
@@ -207,7 +227,7 @@ impl Session {
     }
 
     /// Shows the difference, asks, and waits until the leader has done the work.
-    async fn reshape(
+    pub(super) async fn reshape(
         &mut self,
         request: api::PlanShapeRequest,
         order: Order,

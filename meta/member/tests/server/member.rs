@@ -159,6 +159,16 @@ impl Operations for FakeServers {
         Err(silent(addr))
     }
 
+    async fn answer(
+        &self,
+        _: &str,
+        _: &str,
+        _: codis_reconcile::Answer,
+        _: bool,
+    ) -> OperationResult<()> {
+        Ok(())
+    }
+
     async fn cut_off(&self, _gid: u32, addr: &str) -> OperationResult<()> {
         Err(silent(addr))
     }

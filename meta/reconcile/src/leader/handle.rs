@@ -90,6 +90,21 @@ impl Operations for Reconciler {
         spares::reset(&self.context, (addr, run_id), how).await
     }
 
+    async fn answer(
+        &self,
+        addr: &str,
+        run_id: &str,
+        answer: crate::Answer,
+        is_expendable: bool,
+    ) -> Result<()> {
+        Ok(self
+            .context
+            .servers
+            .only(run_id)
+            .answer(crate::server::ProcessAt { address: addr, run_id }, answer, is_expendable)
+            .await?)
+    }
+
     async fn cut_off(&self, gid: u32, addr: &str) -> Result<()> {
         Ok(identity::cut_off(&self.context, gid, addr).await?)
     }

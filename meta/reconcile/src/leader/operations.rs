@@ -35,6 +35,16 @@ pub trait Operations: Send + Sync + 'static {
     /// Resets one run of a server in the pool.
     async fn reset(&self, addr: &str, run_id: &str, how: Reset) -> Result<()>;
 
+    /// Writes an answer into the title of one run of a server. One that `is_expendable` then stops
+    /// even if it cannot write its files.
+    async fn answer(
+        &self,
+        addr: &str,
+        run_id: &str,
+        answer: crate::Answer,
+        is_expendable: bool,
+    ) -> Result<()>;
+
     /// Ends the link of a replica, so that its next sync connects to the master's address anew.
     async fn cut_off(&self, gid: u32, addr: &str) -> Result<()>;
 

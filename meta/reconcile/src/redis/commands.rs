@@ -18,7 +18,7 @@ use crate::redis::follow::refuse_outranked;
 use crate::redis::marks::{self, COPIED, Sequel, StoredMarks, TAKE_OVER, raise_marks, write_marks};
 use crate::redis::needed;
 use crate::redis::servers::RedisServers;
-use crate::redis::settings::transact;
+use crate::redis::settings::{setting, transact};
 use crate::redis::setup::{Setup, watch_order};
 use crate::redis::{CallError, CallResult, Client, Request, Value, request};
 use crate::server::{Guard, Marks, Observation, ProcessAt, Processes, ServerError, Servers};
@@ -94,6 +94,31 @@ impl RedisServers {
             let marks: Vec<_> = own.into_iter().chain(removed).chain(tick).collect();
             let script = raise_marks(TAKE_OVER, self.seal(), &marks);
             write_marks(&mut connection, &script).await.map(drop)
+        })
+        .await
+    }
+
+    /// See [`crate::Operations::answer`].
+    pub(crate) async fn answer(
+        &self,
+        ProcessAt { address, run_id }: ProcessAt<'_>,
+        answer: crate::Answer,
+        is_expendable: bool,
+    ) -> Result<(), ServerError> {
+        const AT_SIGTERM: &str = "shutdown-on-sigterm";
+        const TITLE: &str = "proc-title-template";
+        self.call(address, "CONFIG", async |mut connection| {
+            // Redis 6.2 lacks that setting.
+            if is_expendable && let Some(flags) = setting(&mut connection, AT_SIGTERM).await? {
+                let kept = flags.split(' ').filter(|it| !["default", "force"].contains(it));
+                let flags = Vec::from_iter(kept.chain(["force"])).join(" ");
+                connection.call(&["CONFIG", "SET", AT_SIGTERM, &flags]).await?;
+            }
+            let title = setting(&mut connection, TITLE).await?.ok_or_else(CallError::odd)?;
+            connection
+                .call(&["CONFIG", "SET", TITLE, &answer.added_to(&title, run_id)])
+                .await
+                .map(drop)
         })
         .await
     }

@@ -4,7 +4,7 @@
 //! else. [`Servers`] hides the sockets, so that tests can use a model of servers that freeze and
 //! die.
 
-mod announced;
+pub(crate) mod announced;
 pub(crate) mod findings;
 pub(crate) mod identity;
 mod observation;

@@ -46,6 +46,8 @@ pub struct Facts {
     pub is_promoted: bool,
     /// It has skipped commands, so it lacks writes whatever its position is.
     pub has_skipped: bool,
+    /// It has announced its stop.
+    pub is_stopping: bool,
     /// It does not connect to the port, so it stays at its position.
     pub is_cut_off: bool,
     /// The bytes that it uses and its `maxmemory`, if it is beyond that.
@@ -214,8 +216,12 @@ impl<J: Journal + ?Sized> Mirror<J> {
 
     /// The server that is to serve a group's reads, if any has the released history.
     pub fn reader<'a>(&'a self, state: &'a pb::State, group: u32) -> Option<(&'a str, &'a Facts)> {
-        // The first one has served so far. A change is only worth it for more data.
-        self.on_time(state, group).next().or_else(|| self.in_step(state, group).next())
+        let leaves = |(address, facts): &(&str, &Facts)| {
+            facts.is_stopping || codis_state::maintenance::has_server(state, address)
+        };
+        // The first one has served so far. A change is only worth it for more data, or for a stop.
+        let on_time = self.on_time(state, group).min_by_key(leaves);
+        on_time.or_else(|| self.in_step(state, group).min_by_key(leaves))
     }
 
     /// The number of the newest release that the readers of all groups with slots have.

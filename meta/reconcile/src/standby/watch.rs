@@ -223,6 +223,12 @@ impl Watcher {
             capacity,
             is_promoted: seen.is_master(),
             has_skipped: counts_skips || was_incomplete,
+            is_stopping: self
+                .keeper
+                .context
+                .polled()
+                .get(&self.address)
+                .is_some_and(|it| it.last.is_stopping()),
             is_cut_off: !seen.is_master() && unlinked > CUT_OFF_AFTER,
             excess: excess.filter(|(used, max)| *used > max + slack(*max)),
         }));

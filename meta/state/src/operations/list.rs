@@ -31,6 +31,11 @@ pub fn running(data: &pb::State) -> Vec<Operation> {
         all.push(Operation { subject: order.url.clone(), ..whole(Kind::Backup, phase) });
     }
     all.extend(data.imports.iter().map(of_import));
+    all.extend(data.maintenances.values().map(|it| Operation {
+        subject: it.machine.clone(),
+        scope: Scope { servers: it.servers.clone(), ..Scope::default() },
+        ..whole(Kind::Maintenance, Phase::Running)
+    }));
     all.sort_by_key(|operation| operation.kind);
     all
 }

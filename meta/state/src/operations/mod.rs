@@ -46,6 +46,8 @@ pub enum Kind {
     Import,
     /// `backup restore` writes keys.
     Restore,
+    /// A machine may be stopped.
+    Maintenance,
 }
 
 /// How far an operation has come.
@@ -81,6 +83,7 @@ impl Kind {
             (Self::Backup, "backup", &[Queued, Running]),
             (Self::Import, "import", &[Running, Interrupted]),
             (Self::Restore, "restore", &[Running, Interrupted]),
+            (Self::Maintenance, "maintenance", &[Running]),
         ]
     };
 
@@ -112,6 +115,8 @@ pub struct Scope {
     pub groups: Vec<u32>,
     /// In ascending order.
     pub slots: Vec<u32>,
+    /// The servers of a maintenance, or the target of a promotion.
+    pub servers: Vec<String>,
     /// The record of an import or a restore, which says what keys it writes.
     pub import: Option<pb::Import>,
 }
@@ -133,6 +138,7 @@ impl Scope {
             Overlap::Product => true,
             Overlap::Group => self.groups.iter().any(|group| other.groups.contains(group)),
             Overlap::Slot => self.slots.iter().any(|slot| other.slots.binary_search(slot).is_ok()),
+            Overlap::Server => self.servers.iter().any(|server| other.servers.contains(server)),
             Overlap::Key => {
                 let both = self.import.as_ref().zip(other.import.as_ref());
                 both.is_some_and(|(one, other)| imports::may_share_keys(one, other))
@@ -150,7 +156,8 @@ pub struct Operation {
     pub phase: Phase,
     /// What it concerns.
     pub scope: Scope,
-    /// The server of a promotion or a sync, the store of a backup, or the source of an import.
+    /// The server of a promotion or a sync, the store of a backup, the source of an import, or a
+    /// machine.
     pub subject: String,
 }
 
@@ -175,6 +182,7 @@ impl Operation {
             Kind::Backup => phrase!(OperationBackup { url: subject }),
             Kind::Import => phrase!(OperationImport { source: subject }),
             Kind::Restore => phrase!(OperationRestore { source: subject }),
+            Kind::Maintenance => phrase!(OperationMaintenance { machine: subject }),
         }
     }
 
@@ -247,6 +255,9 @@ impl Operation {
             Kind::Switchover => (Code::Standby, "try again when it is over"),
             Kind::Backup if wanted == Wanted::Backup => (Code::LimitReached, "wait for its end"),
             Kind::Backup => (Code::BackupUnderWay, "wait for its end"),
+            Kind::Maintenance => {
+                (Code::MaintenanceUnderWay, "run `codis-admin maintenance end` first")
+            }
             Kind::Import | Kind::Restore => (
                 Code::ImportUnderWay,
                 "wait for its end, or stop it. One that was killed is listed as running for some seconds",

@@ -47,6 +47,8 @@ pub enum Wanted {
     Import,
     /// Writes the keys of a backup.
     Restore,
+    /// Lets a machine stop.
+    Maintenance,
 }
 
 impl Wanted {
@@ -69,6 +71,7 @@ impl Wanted {
         (Self::Backup, "`backup create`, or the base of a schedule"),
         (Self::Import, "`import`"),
         (Self::Restore, "`backup restore`"),
+        (Self::Maintenance, "`maintenance begin`"),
     ];
 
     /// What a change asks for. `None` for the steps of operations, and for facts.
@@ -93,6 +96,7 @@ impl Wanted {
             Change::UsersChange(_) | Change::SentinelAdd(_) => Self::Access,
             Change::GoalSet(_) => Self::Plan,
             Change::BackupOrder(_) => Self::Backup,
+            Change::MaintenanceBegin(_) => Self::Maintenance,
             _ => return None,
         })
     }
@@ -120,6 +124,8 @@ pub enum Overlap {
     Group,
     /// A slot.
     Slot,
+    /// A server.
+    Server,
     /// A key, as far as their databases and filters show.
     Key,
 }
@@ -159,7 +165,7 @@ impl Rule {
 #[rustfmt::skip]
 pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
     use Kind::*;
-    use Overlap::{Group, Key, Slot};
+    use Overlap::{Group, Key, Server, Slot};
     let has_begun = !matches!(phase, Phase::Queued);
     let is_at_barrier = matches!(phase, Phase::AtBarrier);
     let is_interrupted = matches!(phase, Phase::Interrupted);
@@ -168,9 +174,10 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Promotion | Failover => REFUSED.per(Group),
             Plan => AMENDS.since(V6),
             Sync | Move | Sweep | Rules | RulesSweep | Recovery | Switchover => RUNS,
-            Backup | Import | Restore => RUNS,
+            Backup | Import | Restore | Maintenance => RUNS,
         },
         Wanted::Promotion => match running {
+            Maintenance => REFUSED.per(Server),
             Promotion | Failover => REFUSED.per(Group),
             Sync => REFUSED.per(Group).only_if(has_begun),
             Move => REFUSED.per(Group).only_if(is_at_barrier),
@@ -186,13 +193,14 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Rules => AMENDS.only_if(is_at_barrier),
             Plan => AMENDS.since(V6),
             Sweep | RulesSweep | Recovery | Switchover | Backup | Import | Restore => RUNS,
+            Maintenance => RUNS,
         },
         // Each sync costs the master a full copy.
         Wanted::Sync => match running {
             Promotion | Failover => REFUSED.per(Group),
             Sync => WAITS.per(Group).only_if(has_begun),
             Move | Sweep | Rules | RulesSweep | Plan | Recovery | Switchover => RUNS,
-            Backup | Import | Restore => RUNS,
+            Backup | Import | Restore | Maintenance => RUNS,
         },
         // Keys that were placed by other rules would be mistaken for keys of these slots.
         Wanted::Assign => match running {
@@ -202,7 +210,7 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             RulesSweep | Switchover => REFUSED,
             Recovery => AMENDS.per(Slot),
             Plan => AMENDS.since(V6),
-            Sync | Sweep | Backup | Import | Restore => RUNS,
+            Sync | Sweep | Backup | Import | Restore | Maintenance => RUNS,
         },
         // Leftovers do not matter, or a group that is lost could never be removed.
         Wanted::Offline => match running {
@@ -212,6 +220,7 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Recovery => AMENDS.per(Slot),
             Plan => AMENDS.since(V6),
             Promotion | Failover | Sync | Sweep | RulesSweep | Backup | Import | Restore => RUNS,
+            Maintenance => RUNS,
         },
         // Slots and rules both determine where a key is, so each waits for the other.
         Wanted::Move => match running {
@@ -220,7 +229,7 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Rules | RulesSweep => WAITS,
             Recovery | Switchover => REFUSED,
             Plan => AMENDS.since(V6),
-            Sync | Sweep | Backup | Import | Restore => RUNS,
+            Sync | Sweep | Backup | Import | Restore | Maintenance => RUNS,
         },
         // Slots that were moving to the group go elsewhere.
         Wanted::Drain => match running {
@@ -229,13 +238,13 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Rules | RulesSweep => WAITS,
             Recovery | Switchover => REFUSED,
             Plan => AMENDS.since(V6),
-            Sync | Sweep | Backup | Import | Restore => RUNS,
+            Sync | Sweep | Backup | Import | Restore | Maintenance => RUNS,
         },
         Wanted::Sweep => match running {
             Rules => REFUSED.only_if(has_begun),
             RulesSweep => REFUSED,
             Promotion | Failover | Sync | Move | Sweep | Plan | Recovery | Switchover => RUNS,
-            Backup | Import | Restore => RUNS,
+            Backup | Import | Restore | Maintenance => RUNS,
         },
         Wanted::Rules => match running {
             Promotion | Failover => WAITS.per(Group),
@@ -244,20 +253,21 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Rules => if has_begun { REFUSED } else { AMENDS },
             Recovery | Switchover => REFUSED,
             Plan => AMENDS.since(V6),
-            Sync | Backup | Import | Restore => RUNS,
+            Sync | Backup | Import | Restore | Maintenance => RUNS,
         },
         Wanted::Settings => match running {
             Plan => AMENDS.since(V6),
             Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Recovery => RUNS,
-            Switchover | Backup | Import | Restore => RUNS,
+            Switchover | Backup | Import | Restore | Maintenance => RUNS,
         },
         Wanted::Access => match running {
             Switchover => REFUSED,
             Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Plan => RUNS,
-            Recovery | Backup | Import | Restore => RUNS,
+            Recovery | Backup | Import | Restore | Maintenance => RUNS,
         },
         // It replaces the running plan, and cancels the moves that work against it.
         Wanted::Plan => match running {
+            Maintenance => REFUSED,
             Plan => AMENDS,
             Move => AMENDS.only_if(!is_at_barrier),
             Rules | RulesSweep => WAITS,
@@ -266,6 +276,7 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
         },
         // A standby has no masters.
         Wanted::Switchover => match running {
+            Maintenance => REFUSED,
             Promotion | Failover | Sync | Move | Rules | Plan | Recovery | Restore => REFUSED,
             Backup => REFUSED.since(V6),
             Import => REFUSED.only_if(!is_interrupted),
@@ -277,7 +288,7 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Switchover => REFUSED.since(V6),
             Restore => if is_interrupted { REFUSED } else { WAITS },
             Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Plan => RUNS,
-            Recovery | Import => RUNS,
+            Recovery | Import | Maintenance => RUNS,
         },
         // Imports notice each other's keys, and have `--on-conflict` for them.
         Wanted::Import => match running {
@@ -285,7 +296,7 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Restore => REFUSED.per(Key),
             Switchover => REFUSED,
             Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Plan => RUNS,
-            Recovery | Backup => RUNS,
+            Recovery | Backup | Maintenance => RUNS,
         },
         // A backup that was ordered first is meant to have the data from before it.
         Wanted::Restore => match running {
@@ -293,7 +304,13 @@ pub const fn rule(wanted: Wanted, running: Kind, phase: Phase) -> Rule {
             Backup => WAITS.only_if(has_begun),
             Switchover => REFUSED,
             Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Plan => RUNS,
-            Recovery => RUNS,
+            Recovery | Maintenance => RUNS,
+        },
+        // A plan and a switchover choose masters by their own rules.
+        Wanted::Maintenance => match running {
+            Plan | Switchover => REFUSED,
+            Promotion | Failover | Sync | Move | Sweep | Rules | RulesSweep | Recovery => RUNS,
+            Backup | Import | Restore | Maintenance => RUNS,
         },
     }
 }

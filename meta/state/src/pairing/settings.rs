@@ -35,6 +35,12 @@ fn name_of(setting: Setting) -> &'static str {
     SPECS[setting as usize].name
 }
 
+/// Whether a standby takes this setting of the product or of its servers.
+#[must_use]
+pub fn is_taken(name: &str) -> bool {
+    name == NOTIFICATIONS || TAKEN.map(name_of).contains(&name)
+}
+
 /// Those of a product.
 #[must_use]
 pub fn of(data: &pb::State) -> pb::SiteSettings {

@@ -265,3 +265,9 @@ pub(crate) fn import(step: pb::import_change::Step, token: u64, patterns: &[&str
         pb::Import { id: token, token, is_restore, source, patterns, ..Default::default() };
     Change::ImportChange(pb::ImportChange { step: step.into(), import: Some(import) })
 }
+
+pub(crate) fn maintenance(server: &str, seconds: u64) -> Change {
+    let (machine, servers) = (server.to_owned(), vec![server.to_owned()]);
+    let maintenance = Some(pb::Maintenance { machine, servers, ..Default::default() });
+    Change::MaintenanceBegin(pb::MaintenanceBegin { maintenance, seconds })
+}

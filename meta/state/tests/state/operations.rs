@@ -81,6 +81,7 @@ fn with_operation(kind: Kind, phase: Phase) -> Cluster {
             }
             cluster.ok(backup(1));
         }
+        Kind::Maintenance => drop(cluster.ok(maintenance(&address(1, 3), 60))),
         Kind::Import | Kind::Restore => {
             let token = if kind == Kind::Import { 1 } else { 2 };
             cluster.ok(import(Begin, token, &[]));
@@ -114,6 +115,7 @@ fn change(wanted: Wanted) -> Change {
         Wanted::Backup => backup(2),
         Wanted::Import => import(Begin, 3, &["key:*"]),
         Wanted::Restore => import(Begin, 4, &["key:*"]),
+        Wanted::Maintenance => maintenance(&address(1, 2), 60),
     }
 }
 
@@ -184,6 +186,7 @@ fn cell(wanted: Wanted, verdict: Verdict) -> String {
             Overlap::Product => None,
             Overlap::Group => Some("same group".to_owned()),
             Overlap::Slot => Some("same slot".to_owned()),
+            Overlap::Server => Some("same server".to_owned()),
             Overlap::Key => Some("same keys".to_owned()),
         };
         let names = Vec::from_iter(found.iter().map(|(name, _)| *name)).join(" or ");
@@ -225,4 +228,23 @@ fn a_plan_is_made_again_if_one_of_its_servers_has_joined_another_group() {
     let plan = |group| goal(pb::Goal { joins: vec![join(group)], ..Default::default() });
     cluster.refused(pb::RefusalCode::EpochConflict, plan(2));
     cluster.ok(plan(1));
+}
+
+#[test]
+fn the_time_limit_of_a_maintenance_does_not_end_a_prolonged_one() {
+    let (mut cluster, machine) = (Cluster::with_groups(1), address(1, 2));
+    let expiry = |cluster: &Cluster| {
+        let until_unix_ms = cluster.state.data().maintenances[&machine].until_unix_ms;
+        Change::MaintenanceEnd(pb::MaintenanceEnd { machine: machine.clone(), until_unix_ms })
+    };
+    for seconds in [0, u64::MAX] {
+        cluster.refused(pb::RefusalCode::InvalidValue, maintenance(&machine, seconds));
+    }
+    cluster.ok(maintenance(&machine, 60));
+    let first = expiry(&cluster);
+    cluster.ok(maintenance(&machine, 3600));
+    cluster.ok(first);
+    cluster.refused(pb::RefusalCode::MaintenanceUnderWay, promote(1, &machine));
+    cluster.ok(expiry(&cluster));
+    cluster.ok(promote(1, &machine));
 }

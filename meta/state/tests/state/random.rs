@@ -120,6 +120,12 @@ impl Draw<'_> {
                 let risk = Some(pb::Risk { code: "Some".into(), group: self.rng.u32(0..3) });
                 Change::RiskAcknowledge(pb::RiskAcknowledge { risk, undo: self.rng.bool() })
             }
+            94 if self.rng.bool() => match self.data.maintenances.keys().next().cloned() {
+                Some(machine) => {
+                    Change::MaintenanceEnd(pb::MaintenanceEnd { machine, until_unix_ms: 0 })
+                }
+                None => maintenance(&self.address(), self.rng.u64(..3)),
+            },
             94 if self.rng.bool() => losses::acknowledged(&[self.rng.u64(0..3)]),
             94 => losses::restarted(self.group(), &self.address(), 1, self.rng.bool()),
             95..96 if self.rng.bool() => sentinel(&self.address()),

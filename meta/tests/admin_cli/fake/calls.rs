@@ -67,6 +67,13 @@ impl Admin for Fake {
         self.read("list_operations", &request, |_| pb::Operations::default())
     }
 
+    async fn check_maintenance(
+        &self,
+        _: Request<pb::CheckMaintenanceRequest>,
+    ) -> Result<Response<pb::MaintenanceCheck>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
     async fn change_import(
         &self,
         _: Request<pb::ChangeImportRequest>,

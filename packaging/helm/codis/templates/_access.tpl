@@ -63,6 +63,21 @@ checksum/config: {{ index . 1 | sha256sum | trunc 16 | quote }}
 - name: CLI_OPTIONS
   value: --tls --cacert /etc/codis-tls/ca.crt --cert /etc/codis-tls/tls.crt --key /etc/codis-tls/tls.key
 {{- end }}
+{{- include "codis.more" (list .Values.server.extraEnv 0) }}
+{{- end }}
+
+{{/* The variables of the pods that write or read backups, each on a new line. Takes the root and the indentation. */}}
+{{- define "codis.storeEnv" -}}
+{{- $root := first . }}{{ $backup := $root.Values.backup | default dict }}{{ $env := list }}
+{{- with $backup.endpoint }}{{ $env = append $env (dict "name" "AWS_ENDPOINT" "value" .) }}{{ end }}
+{{- with $backup.region }}{{ $env = append $env (dict "name" "AWS_REGION" "value" .) }}{{ end }}
+{{- with $backup.existingSecret }}
+  {{- range $key := list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
+    {{- $source := dict "secretKeyRef" (dict "name" $backup.existingSecret "key" $key) }}
+    {{- $env = append $env (dict "name" $key "valueFrom" $source) }}
+  {{- end }}
+{{- end }}
+{{- include "codis.more" (list (concat $env ($root.Values.meta.extraEnv | default list)) (last .)) }}
 {{- end }}
 
 {{- define "codis.tlsSecret" -}}
@@ -71,13 +86,18 @@ checksum/config: {{ index . 1 | sha256sum | trunc 16 | quote }}
 
 {{/*
 The end of a pod's only container, and its volumes. Takes the root, a ConfigMap's name and the data's path. More
-arguments add the product's password as a file ("auth"), and what files/zone.sh needs ("zone").
+arguments add a password as a file ("auth" or "session"), and what files/zone.sh needs ("zone"). The last one is the
+section of the values with extra volumes. "meta" also gets those for temporary files, backups and the other site's CA.
 */}}
 {{- define "codis.volumes" -}}
-{{- $root := index . 0 }}{{ $optional := ternary ", optional: true" "" (not (empty $root.IsHook)) }}    volumeMounts:
+{{- $root := index . 0 }}{{ $optional := ternary ", optional: true" "" (not (empty $root.IsHook)) }}
+{{- $key := or (and (has "auth" (slice . 3)) "auth") (and (has "session" (slice . 3)) "session-auth") }}
+{{- $own := get $root.Values (last .) }}{{ $isMeta := eq (last .) "meta" }}
+{{- $claim := and $isMeta (dig "backup" "existingClaim" "" $root.Values.AsMap) }}
+{{- $peer := and $isMeta (dig "standby" "caSecret" "" $root.Values.AsMap) }}    volumeMounts:
       - {name: data, mountPath: {{ index . 2 }}}
       - {name: config, mountPath: /etc/codis}
-      {{- if has "auth" (slice . 3) }}
+      {{- if $key }}
       - {name: auth, mountPath: /etc/codis-auth}
       {{- end }}
       {{- if has "zone" (slice . 3) }}
@@ -87,13 +107,23 @@ arguments add the product's password as a file ("auth"), and what files/zone.sh 
       {{- if $root.Values.tls.enabled }}
       - {name: tls, mountPath: /etc/codis-tls}
       {{- end }}
+      {{- if $isMeta }}
+      - {name: tmp, mountPath: /tmp}
+      {{- end }}
+      {{- if $claim }}
+      - {name: backups, mountPath: /backups}
+      {{- end }}
+      {{- if $peer }}
+      - {name: peer, mountPath: /etc/codis-peer}
+      {{- end }}
+      {{- include "codis.more" (list $own.extraVolumeMounts 6) }}
 volumes:
   - name: config
     configMap: {name: {{ index . 1 }}}
-  {{- if has "auth" (slice . 3) }}
+  {{- if $key }}
   - name: auth
     secret: {secretName: {{ $root.Values.auth.existingSecret | default $root.Release.Name }},
-      items: [{key: auth, path: auth}]{{ $optional }}}
+      items: [{key: {{ $key }}, path: {{ $key }}}]{{ ternary $optional ", optional: true" (eq $key "auth") }}}
   {{- end }}
   {{- if has "zone" (slice . 3) }}
   - name: pod
@@ -106,6 +136,19 @@ volumes:
   - name: tls
     secret: {secretName: {{ include "codis.tlsSecret" $root }}{{ $optional }}}
   {{- end }}
+  {{- if $isMeta }}
+  - name: tmp
+    emptyDir: {}
+  {{- end }}
+  {{- with $claim }}
+  - name: backups
+    persistentVolumeClaim: {claimName: {{ quote . }}}
+  {{- end }}
+  {{- with $peer }}
+  - name: peer
+    secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+  {{- end }}
+  {{- include "codis.more" (list $own.extraVolumes 2) }}
 {{- end }}
 
 {{/* The settings with which members and proxies reach servers that use TLS. */}}

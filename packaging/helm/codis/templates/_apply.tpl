@@ -25,12 +25,68 @@ placement = [
 {{- end }}
 ]
 {{- end }}
+{{- if hasKey .Values "users" }}
+users = [
+{{- range .Values.users }}
+    { name = {{ toJson .name }}, rules = {{ toJson .rules }}
+    {{- with .requestsPerSecond }}, requests_per_second = {{ int64 . }}{{ end }}
+    {{- with .mbPerSecond }}, mb_per_second = {{ toJson . }}{{ end }}
+    {{- with .connections }}, connections = {{ int64 . }}{{ end }} },
+{{- end }}
+]
+{{- end }}
 {{- range $table, $values := dict "settings" .Values.settings "server_settings" .Values.serverSettings }}
 [{{ $table }}]
 {{- range $name, $value := $values }}
 {{ quote $name }} = {{ toJson $value }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* The values for `codis-admin helm`, as JSON: meta/admin/src/commands/helm/values.rs. */}}
+{{- define "codis.release" -}}
+{{- $name := .Release.Name }}{{ $server := .Values.server }}
+{{- $members := list }}{{ $passwords := dict }}{{ $schedule := list }}{{ $checksum := "" }}
+{{- range $at, $address := splitList "," (include "codis.members" .) }}
+  {{- $members = append $members (dict "id" (index $.Values.meta.ids $at | int) "addr" $address) }}
+{{- end }}
+{{- range $at, $user := .Values.users }}
+  {{- $variables := list }}
+  {{- range $place, $_ := $user.passwords }}{{ $variables = append $variables (printf "USER_%d_%d" $at $place) }}{{ end }}
+  {{- $_ := set $passwords $user.name $variables }}
+{{- end }}
+{{- $backup := .Values.backup | default dict }}{{ $standby := .Values.standby | default dict }}
+{{- if $backup.to }}
+  {{- $schedule = list (print "--to=" $backup.to) }}
+  {{- with $backup.every }}{{ $schedule = append $schedule (print "--every=" .) }}{{ end }}
+  {{- with $backup.keep }}{{ $schedule = append $schedule (print "--keep=" .) }}{{ end }}
+  {{- if $backup.continuous }}{{ $schedule = append $schedule "--continuous" }}{{ end }}
+{{- else if hasKey $backup "to" }}
+  {{- $schedule = list "--off" }}
+{{- end }}
+{{- if and .IsHook (not .Values.auth.existingSecret) }}
+  {{- $checksum = include "codis.productPassword" . | sha256sum | trunc 6 }}
+{{- end }}
+{{- toPrettyJson (dict
+  "product" (print (include "codis.product" .) "\n")
+  "groups" (int .Values.groups)
+  "replicas" (int .Values.replicas)
+  "writeAcks" (get (.Values.settings | default dict) "write_acks" | int)
+  "members" $members
+  "firstServer" (printf "%s-group-1-0.%s-server:6379" $name $name)
+  "trialServer" (printf "%s-trial-0.%s-trial:6379" $name $name)
+  "tlsName" (ternary (print $name "-server") "" (not (empty .Values.tls.enabled)))
+  "renames" (regexFindAll `(?i)(?m:^)[ \t]*["']?rename-command["']?[ \t]+\S+` (include "codis.serverConf" .) -1 | join "\n")
+  "memoryLimit" (include "codis.bytes" (dig "limits" "memory" 0 ($server.resources | default dict)) | int64)
+  "podTemplate" (include "codis.serverChecksum" (omit . "IsHook"))
+  "passwordChecksum" $checksum
+  "allowDowntime" $server.allowDowntime
+  "allowEviction" (not (empty $server.allowEviction))
+  "userPasswords" $passwords
+  "schedule" $schedule
+  "allowExpiry" (not (empty $backup.allowExpiry))
+  "primary" ($standby.primary | default list)
+  "advertise" ($standby.advertise | default list)) }}
 {{- end }}
 
 {{/* A pod that runs codis-admin. Takes the root, the pod's name, and its container's command and probe. */}}
@@ -44,19 +100,17 @@ containers:
     {{- last . | nindent 4 }}
     env:
       {{- include "codis.adminEnv" $root | nindent 6 }}
-      - {name: RELEASE, value: {{ quote $root.Release.Name }}}
-      - {name: ALLOW_EVICTION, value: "{{ not (empty $root.Values.server.allowEviction) }}"}
-      - {name: ALLOW_DOWNTIME, value: "{{ get $root.Values.server "allowDowntime" }}"}
-      - {name: WRITE_ACKS, value: "{{ include "codis.writeAcks" $root }}"}
-      - {name: REPLICAS, value: "{{ int $root.Values.replicas }}"}
-      - {name: POD_TEMPLATE, value: {{ include "codis.serverChecksum" (omit $root "IsHook") | quote }}}
-      - name: MEMBERS
-        value: {{ include "codis.membersWithIds" $root }}
+      {{- if $root.IsHook }}{{ include "codis.password" (list $root "CODIS_AUTH_ALSO" "auth-also") | nindent 6 }}{{ end }}
+      {{- range $at, $user := $root.Values.users }}
+      {{- range $place, $password := $user.passwords }}
+      - name: USER_{{ $at }}_{{ $place }}
+        valueFrom:
+          secretKeyRef: {name: {{ quote $password.secret }}, key: {{ quote $password.key }}, optional: true}
+      {{- end }}
+      {{- end }}
       {{- /* Not in a ConfigMap, because a hook runs before Helm updates those. Kubernetes reads $$ as $. */}}
-      - name: PRODUCT
-        value: | {{- include "codis.product" $root | replace "$" "$$" | nindent 10 }}
-      - name: SCRIPT
-        value: | {{- $root.Files.Get "files/product.sh" | trim | replace "$" "$$" | nindent 10 }}
+      - name: CODIS_RELEASE
+        value: | {{- include "codis.release" $root | replace "$" "$$" | nindent 10 }}
     {{- include "codis.container" $root.Values.meta | nindent 4 }}
 {{- if $root.Values.tls.enabled }}
     volumeMounts:
@@ -65,17 +119,31 @@ volumes:
   - name: tls
     secret:
       secretName: {{ include "codis.tlsSecret" $root }}
+      {{- /* Only hooks talk to the servers. */}}
+      {{- if $root.IsHook }}
+      optional: true
+      {{- else }}
       items: [{key: ca.crt, path: ca.crt}]
-      optional: {{ not (empty $root.IsHook) }}
+      {{- end }}
 {{- end }}
 {{- end }}
 
-{{/* The pod of a Job that runs files/product.sh. Takes the root and the script's argument. */}}
+{{- define "codis.applyCommand" -}}
+command:
+  - sh
+  - -c
+  - |
+    codis-admin help helm >/dev/null 2>&1 && exec codis-admin --timeout=120 helm {{ . }}
+    echo "error: these programs are older than the chart: set image to a newer release" >&2
+    exit 1
+{{- end }}
+
+{{/* The pod of a Job that runs `codis-admin helm`. Takes the root and the subcommand. */}}
 {{- define "codis.applyPod" -}}
-{{- $root := first . }}{{ $command := printf "command: [bash, -c, 'eval \"$SCRIPT\"', product.sh, %s]" (last .) -}}
+{{- $root := first . -}}
 metadata:
   labels: { {{- include "codis.label" (print $root.Release.Name "-apply") -}} }
 spec:
   restartPolicy: Never
-  {{- include "codis.adminPod" (list $root "apply" $command) | nindent 2 }}
+  {{- include "codis.adminPod" (list $root "apply" (include "codis.applyCommand" (last .))) | nindent 2 }}
 {{- end }}

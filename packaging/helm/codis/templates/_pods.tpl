@@ -17,6 +17,9 @@ securityContext:
 {{- with $root.Values.imagePullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
+{{- with $values.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 {{- with $values.nodeSelector }}
 nodeSelector: {{ toJson . }}
 {{- end }}
@@ -32,6 +35,11 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* More items for a list of YAML, each on a new line. Takes a list of the values, and the indentation. */}}
+{{- define "codis.more" -}}
+{{- with first . }}{{ toYaml . | nindent (last $) }}{{ end }}
 {{- end }}
 
 {{/* The variable with the name of the pod's node. */}}

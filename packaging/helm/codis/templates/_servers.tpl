@@ -20,12 +20,6 @@ tls-ca-cert-file /etc/codis-tls/ca.crt
 {{- end }}
 {{- end }}
 
-{{/* How many replicas a write needs with these values. */}}
-{{- define "codis.writeAcks" -}}
-{{- $lines := regexFindAll `(?im)^\s*min-(replicas|slaves)-to-write\W+\d+` (include "codis.serverConf" .) -1 }}
-{{- max (join " " $lines | regexFind `\d+$`) (get (.Values.settings | default dict) "write_acks") }}
-{{- end }}
-
 {{/* It changes exactly when the servers' pods are replaced. */}}
 {{- define "codis.serverChecksum" -}}
 {{- $pod := include "codis.serverPod" (list . "{}" "") | fromYaml | toJson }}
@@ -81,5 +75,5 @@ spec:
         preStop:
           exec: {command: [sh, /etc/codis/stop-server.sh, "3600"]}
       {{- include "codis.container" $values | nindent 6 }}
-      {{- include "codis.volumes" (list $root $name "/data" "auth" "zone") | nindent 2 }}
+      {{- include "codis.volumes" (list $root $name "/data" "auth" "zone" "server") | nindent 2 }}
 {{- end }}

@@ -1,19 +1,62 @@
 {{- $root := dict "Values" .Values "Release" .Release "Files" .Files "IsHook" true }}
-{{- $name := print .Release.Name "-check" }}{{ $checksum := "" }}
-{{- $resources := .Values.server.resources | default dict }}
-{{- if not .Values.auth.existingSecret }}
-  {{- $checksum = include "codis.productPassword" . | sha256sum | trunc 6 }}
+{{- $name := print .Release.Name "-check" }}{{ $trial := print .Release.Name "-trial" }}
+{{- /* The pod of a server with the new values and no data. Takes the root, its name and its command. */}}
+{{- define "codis.trialPod" -}}
+{{- $root := first . -}}
+terminationGracePeriodSeconds: 1
+{{ include "codis.pod" (list $root $root.Values.server 999) }}
+containers:
+  - name: {{ index . 1 }}
+    image: {{ $root.Values.server.image }}
+    command: {{ last . }}
+    workingDir: /data
+    env: {{- include "codis.serverEnv" $root | nindent 6 }}
+      - {name: RELEASE, value: {{ quote $root.Release.Name }}}
+      - {name: POD_TEMPLATE, value: {{ include "codis.serverChecksum" (omit $root "IsHook") | quote }}}
+    {{- include "codis.container" $root.Values.meta | nindent 4 }}
+    {{- include "codis.volumes" (list $root (print $root.Release.Name "-check") "/data" "auth" "server") | nindent 0 }}
+  - name: data
+    emptyDir: {}
 {{- end -}}
-# Refuses an upgrade or a rollback that would lose data, before any pod restarts.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  annotations: {{- include "codis.before" 0 | nindent 4 }}
+  annotations: {{- include "codis.before" -1 | nindent 4 }}
 data:
   server.conf: | {{- include "codis.serverConf" . | nindent 4 }}
-  {{- (.Files.Glob "files/{functions,start-server,check-servers}.sh").AsConfig | nindent 2 }}
+  {{- (.Files.Glob "files/{functions,start-server,try-server}.sh").AsConfig | nindent 2 }}
 ---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $trial }}
+  annotations: {{- include "codis.before" 0 | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { {{- include "codis.label" $trial -}} }
+  ports:
+    - {name: redis, port: 6379}
+---
+# The Job `drain` compares this server with the running ones. Helm does not wait for a StatefulSet.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $trial }}
+  annotations: {{- include "codis.before" 0 | nindent 4 }}
+spec:
+  serviceName: {{ $trial }}
+  selector:
+    matchLabels: { {{- include "codis.label" $trial -}} }
+  template:
+    metadata:
+      labels: { {{- include "codis.label" $trial -}} }
+    {{- /* Argo CD would wait for a pod that crashes. */}}
+    {{- $command := "[sh, -c, 'sh /etc/codis/start-server.sh; exec sleep 86400']" }}
+    spec: {{- include "codis.trialPod" (list $root "trial" $command) | nindent 6 }}
+---
+# Refuses values with which a server does not start, and shows its log.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -27,24 +70,4 @@ spec:
       labels: { {{- include "codis.label" $name -}} }
     spec:
       restartPolicy: Never
-      terminationGracePeriodSeconds: 1
-      {{- include "codis.pod" (list . .Values.server 999) | nindent 6 }}
-      containers:
-        - name: check
-          image: {{ .Values.server.image }}
-          command: [sh, /etc/codis/check-servers.sh]
-          workingDir: /data
-          env: {{- include "codis.serverEnv" $root | nindent 12 }}
-            - {name: RELEASE, value: {{ quote .Release.Name }}}
-            - {name: GROUP_COUNT, value: "{{ int .Values.groups }}"}
-            - {name: REPLICAS, value: "{{ int .Values.replicas }}"}
-            - {name: WRITE_ACKS, value: "{{ include "codis.writeAcks" . }}"}
-            - {name: MEMORY_LIMIT, value: "{{ include "codis.bytes" (dig "limits" "memory" 0 $resources) }}"}
-            - {name: POD_TEMPLATE, value: {{ include "codis.serverChecksum" . | quote }}}
-            - {name: PASSWORD_CHECKSUM, value: {{ quote $checksum }}}
-            - {name: ALLOW_DOWNTIME, value: "{{ not (empty .Values.server.allowDowntime) }}"}
-            - {name: ALLOW_EVICTION, value: "{{ not (empty .Values.server.allowEviction) }}"}
-          {{- include "codis.container" .Values.meta | nindent 10 }}
-          {{- include "codis.volumes" (list $root $name "/data" "auth") | nindent 6 }}
-        - name: data
-          emptyDir: {}
+      {{- include "codis.trialPod" (list $root "check" "[sh, /etc/codis/try-server.sh]") | nindent 6 }}

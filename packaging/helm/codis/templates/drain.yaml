@@ -1,5 +1,6 @@
 {{- $root := dict "Values" .Values "Release" .Release "Files" .Files "IsHook" true -}}
-# Takes the servers and members that an upgrade or a rollback removes out of the product, before Helm deletes their pods.
+# Refuses an upgrade or a rollback that would lose data. Then takes the servers and members that it removes out of the
+# product, before Helm deletes their pods.
 apiVersion: batch/v1
 kind: Job
 metadata:

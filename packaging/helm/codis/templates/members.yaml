@@ -27,6 +27,9 @@ data:
     tls_ca = "/etc/codis-tls/ca.crt"
     {{- include "codis.backendTls" . | nindent 4 }}
     {{- end }}
+    {{- if (.Values.standby | default dict).caSecret }}
+    standby_tls_ca = "/etc/codis-peer/ca.crt"
+    {{- end }}
     {{- with .Values.meta.config }}{{ nindent 4 . }}{{ end }}
 ---
 # All pods read this. From Kubernetes 1.35 on, they have their zone as a label instead.
@@ -61,7 +64,8 @@ spec:
   template:
     metadata:
       labels: { {{- $label -}} }
-      annotations: { {{- include "codis.checksums" (list . .Values.meta.config "product" "productAlso" "viewer") -}} }
+      {{- $passwords := list "product" "productAlso" "viewer" "standby" }}
+      annotations: { {{- include "codis.checksums" (concat (list . .Values.meta.config) $passwords) -}} }
     spec:
       terminationGracePeriodSeconds: 30
       {{- include "codis.pod" (list . .Values.meta 10001) | nindent 6 }}
@@ -83,8 +87,10 @@ spec:
             {{- include "codis.password" (list . "CODIS_PRODUCT_AUTH" "auth") | nindent 12 }}
             {{- include "codis.password" (list . "CODIS_PRODUCT_AUTH_ALSO" "auth-also") | nindent 12 }}
             {{- include "codis.password" (list . "CODIS_VIEWER_AUTH" "viewer-auth") | nindent 12 }}
+            {{- include "codis.password" (list . "CODIS_STANDBY_AUTH" "standby-auth") | nindent 12 }}
             # For codis-admin in this container.
             {{- include "codis.adminEnv" . | nindent 12 }}
+            {{- include "codis.storeEnv" (list . 12) }}
           ports:
             - {name: meta, containerPort: 18080}
           # No liveness probe: a member that takes no part says why, and a restart does not help it.
@@ -92,5 +98,5 @@ spec:
             httpGet: {path: /healthz, port: meta, scheme: {{ ternary "HTTPS" "HTTP" .Values.tls.enabled }}}
             periodSeconds: 5
           {{- include "codis.container" .Values.meta | nindent 10 }}
-          {{- include "codis.volumes" (list . $name "/var/lib/codis" "zone") | nindent 6 }}
+          {{- include "codis.volumes" (list . $name "/var/lib/codis" "zone" "meta") | nindent 6 }}
   {{- include "codis.claim" .Values.meta | nindent 2 }}

@@ -74,6 +74,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             {{- include "codis.password" (list . "CODIS_PRODUCT_AUTH" "auth") | nindent 12 }}
             {{- include "codis.password" (list . "CODIS_SESSION_AUTH" "session-auth") | nindent 12 }}
+            {{- include "codis.more" (list .Values.proxy.extraEnv 12) }}
           ports:
             - {name: redis, containerPort: {{ $port }}}
             - {name: admin, containerPort: 11080}
@@ -88,6 +89,6 @@ spec:
             preStop:
               exec: {command: [sleep, "{{ int .Values.proxy.drainSeconds }}"]}
           {{- include "codis.container" .Values.proxy | nindent 10 }}
-          {{- include "codis.volumes" (list . $name "/var/lib/codis" "zone") | nindent 6 }}
+          {{- include "codis.volumes" (list . $name "/var/lib/codis" "zone" "proxy") | nindent 6 }}
         - name: data
           emptyDir: {}

@@ -31,6 +31,9 @@ data:
   {{- with $also }}
   auth-also: {{ quote . }}
   {{- end }}
+  {{- with .Values.auth.standby }}
+  standby-auth: {{ b64enc . | quote }}
+  {{- end }}
   {{- with .Values.auth.viewer }}
   viewer-auth: {{ b64enc . | quote }}
   {{- end }}

@@ -6,9 +6,8 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}
 data:
-  replicas: "{{ int .Values.replicas }}"
   server.conf: | {{- include "codis.serverConf" . | nindent 4 }}
-  {{- (.Files.Glob "files/{functions,start-server,server-ready,stop-server,set-passwords}.sh").AsConfig | nindent 2 }}
+  {{- (.Files.Glob "files/{functions,start-server,server-ready,stop-server}.sh").AsConfig | nindent 2 }}
 ---
 {{ include "codis.headless" (list $name "redis" 6379) }}
 ---

@@ -1,5 +1,5 @@
 {{- $pod := include "codis.applyPod" (list . "after") -}}
-# Gives the leader the groups, replicas, members and settings. The leader does the work, so the Job ends early.
+# Gives the leader what the values add. The leader does the work, so the Job ends early.
 {{- /*
 This is no hook: servers and proxies become ready only after it, and `helm --wait` runs hooks only after they are ready.
 If it waited for the leader, a retry could undo the drain of a later upgrade. A Job cannot change, so its name does.
@@ -15,7 +15,7 @@ spec:
 command: [sleep, infinity]
 readinessProbe:
   exec:
-    command: [bash, -c, 'eval "$SCRIPT"', product.sh, check]
+    command: [codis-admin, --timeout=8, helm, ready]
   periodSeconds: 5
   timeoutSeconds: 10
   failureThreshold: 1
@@ -38,5 +38,7 @@ spec:
   template:
     metadata:
       labels: { {{- $label -}} }
-      annotations: { {{- include "codis.checksums" (list . "" "product") -}} }
+      {{- /* The Secret of a user may have changed. */}}
+      {{- $revision := ternary (toString .Release.Revision) "" (not (empty .Values.users)) }}
+      annotations: { {{- include "codis.checksums" (list . $revision "product") -}} }
     spec: {{- include "codis.adminPod" (list . "ready" (include "codis.readyCommand" .)) | nindent 6 }}

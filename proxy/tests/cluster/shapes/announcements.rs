@@ -46,3 +46,19 @@ fn servers_with_addresses_of_their_own_announce_their_machine_and_zone() {
     servers.iter().for_each(|server| announce(server, "codis-machine=node-8 codis-zone="));
     eventually("the zone is unknown", || !cluster.admin.run("export").contains("east"));
 }
+
+#[test]
+fn a_server_that_asks_hears_when_it_is_ready_and_when_it_may_stop() {
+    let (_cluster, mut servers) = created_with(1, servers_on(&[0, 0]));
+    servers.sort_by_key(|server| info(server, "role"));
+    let setting = |name: &str| servers[0].client().call(&["CONFIG", "GET", name]).items()[1].text();
+    let has = |word| setting("proc-title-template").contains(word);
+    announce(&servers[0], "codis-asks");
+    eventually("it is ready", || has("codis-ready"));
+    assert!(!has("codis-may-stop"));
+    announce(&servers[0], &format!("codis-asks codis-stopping={}", info(&servers[0], "run_id")));
+    eventually("it may stop", || has("codis-may-stop"));
+    assert_eq!(info(&servers[0], "role"), "slave");
+    let other = servers[1].client().run("CONFIG GET proc-title-template").items()[1].text();
+    assert!(!other.contains("codis"), "{other}");
+}

@@ -6,6 +6,7 @@ mod declared;
 mod health;
 mod losses;
 mod machines;
+mod maintenance;
 mod operations;
 mod restores;
 mod risks;

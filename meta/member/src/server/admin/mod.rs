@@ -19,6 +19,7 @@ mod deprecated;
 mod groups;
 mod history;
 mod indexes;
+mod maintenance;
 mod members;
 mod misplaced;
 mod moves;
@@ -139,6 +140,8 @@ calls! {
     get_history(api::GetHistoryRequest) -> api::History = here(history::list);
     list_operations(api::ListOperationsRequest) -> api::Operations = on_leader(operations::list);
     change_import(api::ChangeImportRequest) -> api::Changed = on_leader(operations::change_import);
+    check_maintenance(api::CheckMaintenanceRequest) -> api::MaintenanceCheck =
+        on_leader(maintenance::check);
     change(api::ChangeRequest) -> api::Changed = here(change::requested);
     get_shape(api::GetShapeRequest) -> api::Shape = on_leader(shape::get);
     plan_shape(api::PlanShapeRequest) -> api::ShapePlan = on_leader(shape::plan);

@@ -92,6 +92,10 @@ impl LeaderFacts {
                     group: it.gid
                 })
             }),
+            Kind::Maintenance => {
+                let until = data.maintenances.get(&operation.subject)?.until_unix_ms;
+                Some(phrase!(ProgressOfMaintenance { time: crate::clock::time_text(until) }))
+            }
             Kind::Backup => self.backup(data).filter(|it| it.groups > 0).map(|it| {
                 let count = it.groups.saturating_sub(it.groups_left);
                 phrase!(ProgressOfBackup { count, total: it.groups })

@@ -3,6 +3,7 @@
 use codis_proto::admin::v1 as api;
 use codis_proto::admin::v1::change_standby_request::What;
 use codis_standby::Standby;
+use codis_state::operations::{self, Kind, Wanted};
 use codis_state::server_address;
 use tonic::{Request, Status};
 
@@ -35,7 +36,16 @@ pub(super) async fn change(
             Some(serving.standby.follow(follow, dry_run).await?)
         }
         What::Promote(promote) => Some(serving.standby.promote(promote.partial).await?),
-        What::Switchover(_) => serving.standby.switch_over(dry_run).await.map(|()| None)?,
+        What::Switchover(_) => {
+            // The primary admits it beside its own operations.
+            let obstacle = |it: &codis_state::State| {
+                operations::obstacle(it.data(), Wanted::Plan, Kind::Maintenance)
+            };
+            if let Some(refusal) = serving.node.read(obstacle).await? {
+                return Err(refused::by_rule(refusal));
+            }
+            serving.standby.switch_over(dry_run).await.map(|()| None)?
+        }
         What::Remove(_) => Some(Standby::forget()),
     };
     if let Some(change) = change {

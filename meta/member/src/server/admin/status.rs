@@ -86,6 +86,7 @@ async fn of(
                 risks: Some(risks.clone()),
                 standby: standby.status(data),
                 operations: Some(of_leader.list(data)),
+                maintenances: data.maintenances.values().cloned().collect(),
                 agreed_unix_ms: clock::agreed().filter(|it| it.is_certain).map(|_| unix_ms()),
                 ..api::Status::default()
             };

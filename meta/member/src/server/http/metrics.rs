@@ -3,7 +3,7 @@
 //! Each member reports about itself and about the state as it has applied it. Metrics about the
 //! other members, the proxies' streams and the servers exist only on the leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use axum::extract::State;
@@ -93,6 +93,8 @@ async fn write_member(page: &mut Page, serving: &Serving) -> Result<(), Gone> {
     write_servers(page, &counts, &serving.servers.facts());
     if status.role == raft::Role::Leader {
         write_survival(page, survival::now(serving).await?.as_ref());
+        let maintenances = serving.node.read_stale(|it| it.data().maintenances.clone()).await?;
+        write_maintenance(page, &Vec::from_iter(maintenances.into_values()), &status);
         serving.clocks.write(page);
         move_metrics::write(page, &serving.servers.moves());
         let kinds = serving.links.cross_slots();
@@ -109,6 +111,19 @@ async fn write_member(page: &mut Page, serving: &Serving) -> Result<(), Gone> {
         write_backups(page, &status);
     }
     Ok(())
+}
+
+fn write_maintenance(page: &mut Page, all: &[pb::Maintenance], raft: &raft::Status) {
+    let members = BTreeSet::from_iter(all.iter().flat_map(|it| &it.members));
+    let others = all.iter().flat_map(|it| it.servers.iter().chain(&it.proxies));
+    let addresses = members.iter().filter_map(|id| raft.addresses.get(id)).chain(others);
+    let samples = BTreeSet::from_iter(addresses).into_iter();
+    let samples = samples.map(|address| (vec![("address", address.clone())], 1));
+    let help = "The servers, members and proxies that may be down; only on the leader.";
+    page.family(Gauge, "codis_meta_in_maintenance", help, samples);
+    let samples = members.iter().map(|id| (vec![("member", id.to_string())], 1));
+    let help = "The ids of those members; only on the leader.";
+    page.family(Gauge, "codis_meta_member_in_maintenance", help, samples);
 }
 
 fn write_survival(page: &mut Page, survival: Option<&Survival>) {

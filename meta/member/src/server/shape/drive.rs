@@ -7,9 +7,9 @@ use api::admin_server::Admin as _;
 use codis_problems::problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_raft::node::{ChangeError, Job, JobError, Wake};
-use codis_reconcile::{Machines, Reset};
-use codis_state::{State, goal, pairing};
+use codis_raft::node::{ChangeError, Job, JobError, Wake, unix_ms};
+use codis_reconcile::{Machines, Observation, Reset};
+use codis_state::{State, goal, maintenance, pairing};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use pb::command::Change;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tonic::Request;
 
 use super::world::{Condition, Looks, Step, SyncBudget, World};
-use super::{Findings, handover, heal, steps};
+use super::{Findings, handover, heal, steps, stops};
 use crate::server::admin::change::command;
 use crate::server::serving::{Services, Serving};
 
@@ -50,6 +50,8 @@ struct Memory {
     /// Since when each server of the pool has not answered.
     silent: BTreeMap<String, Instant>,
     shunned: BTreeMap<String, Instant>,
+    /// See [`stops::answer`].
+    released: BTreeSet<String>,
     /// The steps that wait for their backoff: since when, and their failure.
     tried: Vec<(Step, Instant, Option<String>)>,
 }
@@ -72,8 +74,9 @@ impl Job for Reshape {
     async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
         let mut max = PAUSE_IDLE;
         if let Ok(serving) = self.services.begun() {
-            let is_stopping = serving.servers.polled().values().any(|it| it.last.is_stopping());
-            match serving.node.read_stale(move |it| with_work(it, is_stopping)).await {
+            let asks = |seen: &Observation| seen.is_stopping() || seen.answer_in_title().is_some();
+            let is_asked = serving.servers.polled().values().any(|it| asks(&it.last));
+            match serving.node.read_stale(move |it| with_work(it, is_asked)).await {
                 Ok(Some(data)) => {
                     max = pass(&self.services, &serving, &data, &mut self.memory).await
                 }
@@ -92,10 +95,11 @@ impl Job for Reshape {
 }
 
 /// The state, if the rules can have something to do.
-fn with_work(state: &State, has_stopping_server: bool) -> Option<pb::State> {
+fn with_work(state: &State, is_asked: bool) -> Option<pb::State> {
     let data = state.data();
     let mut servers = data.groups.values().flat_map(|group| &group.servers);
-    let has_work = has_stopping_server
+    let has_work = is_asked
+        || !data.maintenances.is_empty()
         || pairing::is_standby(data)
         || !data.spares.is_empty()
         || goal::running(data).is_some()
@@ -130,6 +134,11 @@ async fn pass(
     let mut syncs = SyncBudget::of(&world);
     let mut healing = heal::next(&world, &overdue, &mut syncs);
     handover::next(&world, &mut healing);
+    stops::answer(&world, &mut memory.released, &mut healing);
+    for ended in data.maintenances.values().filter(|it| it.until_unix_ms <= unix_ms()) {
+        let (machine, until_unix_ms) = (ended.machine.clone(), ended.until_unix_ms);
+        healing.change(Change::MaintenanceEnd(pb::MaintenanceEnd { machine, until_unix_ms }));
+    }
     let goal = goal::running(data);
     let mut shaping = goal.map(|goal| steps::next(&world, goal, &mut syncs)).unwrap_or_default();
     if let Some(goal) = goal.filter(|_| shaping.steps.is_empty() && shaping.problems.is_empty()) {
@@ -163,8 +172,21 @@ async fn pass(
             memory.tried.push((step, Instant::now(), result.err()));
         }
     }
+    leave_maintenance(serving, data).await;
     let awaits_primary = mirrored.is_some_and(|it| it.groups.is_empty());
     if goal.is_some() || awaits_primary { PAUSE_BUSY } else { PAUSE_IDLE }
+}
+
+/// Gives the leadership to another member, if this one is in maintenance.
+async fn leave_maintenance(serving: &Serving, data: &pb::State) {
+    let Ok(raft) = serving.node.status().await else { return };
+    let stays = |id: &u64| !maintenance::has_member(data, *id);
+    let fit = raft.progress.iter().filter(|(id, it)| it.active && raft.voters.contains(id));
+    let successor = fit.filter(|(id, _)| stays(id)).max_by_key(|(_, it)| it.matched);
+    if let Some((to, _)) = successor.filter(|_| !stays(&raft.id)) {
+        // The next pass asks again.
+        let _ = serving.node.transfer_leadership(*to).await;
+    }
 }
 
 /// Whether a step that was accepted can still fail, at a cost.
@@ -193,8 +215,9 @@ async fn run(
     mut call: api::Call,
     steps: Vec<Step>,
 ) -> Vec<(Step, Result<(), String>)> {
-    let (on_servers, changes): (Vec<Step>, Vec<Step>) =
-        steps.into_iter().partition(|step| matches!(step, Step::Join(_) | Step::Reset { .. }));
+    let (on_servers, changes): (Vec<Step>, Vec<Step>) = steps
+        .into_iter()
+        .partition(|step| matches!(step, Step::Join(_) | Step::Reset { .. } | Step::Answer { .. }));
     let mut results = Vec::new();
     for step in changes {
         let result = match &step {
@@ -239,6 +262,9 @@ async fn take(
         Step::Change(change) => return record(serving, change).await,
         Step::Join(join) => return self::join(serving, join).await,
         Step::Fence(address) => return Ok(serving.servers.prepare_master(&address).await?),
+        Step::Answer { address, run_id, answer, is_expendable } => {
+            return Ok(serving.servers.answer(&address, &run_id, answer, is_expendable).await?);
+        }
         Step::Reset { address, run_id, how } => {
             if let Err(why) = serving.servers.reset(&address, &run_id, how).await {
                 return after_failed_reset(serving, address, how, why.to_string()).await;

@@ -1,4 +1,4 @@
-//! Promotes a replica in place of a master that has announced its stop.
+//! Promotes a replica in place of a master that has announced its stop, or is in maintenance.
 //!
 //! Whoever stops the server waits until it has become a replica, so no request fails.
 
@@ -13,7 +13,7 @@ pub(super) fn next(world: &World<'_>, next: &mut Next) {
     for group in
         world.data.groups.values().filter(|it| it.servers.len() > 1 && world.standby.is_none())
     {
-        if !world.master(group).is_some_and(Observation::is_stopping) {
+        if world.master(group).is_none() || !world.is_leaving(&group.servers[0].address) {
             continue;
         }
         match successor(world, group) {
@@ -33,7 +33,7 @@ fn successor<'a>(world: &World<'_>, group: &'a pb::Group) -> Option<&'a pb::Serv
         world.is_in_step(group, server)
             && !server.incomplete
             && seen.may_be_master()
-            && !seen.is_stopping()
+            && !world.is_leaving(&server.address)
     };
     let too_old = |master| answers().filter(|(_, seen)| !can_follow(seen, master)).count();
     let is_small = |seen: &Observation| world.is_too_small(group, seen);

@@ -10,7 +10,8 @@
 //! the goal: [`steps`] and [`heal`] are pure rules over a [`world`], and [`drive`] carries out what
 //! they return. Every pass starts from the state, so the next leader continues.
 //!
-//! [`handover`] is such a rule too: it replaces a master that is about to be stopped.
+//! [`handover`] is such a rule too: it replaces a master that is about to be stopped, and
+//! [`stops`] says when that may happen.
 //! [`staffing`] gives a standby the groups of its primary.
 //!
 //! Every server enters and leaves a group through the pool of spares. Only an empty server is made
@@ -26,6 +27,7 @@ pub(super) mod plan;
 mod spares;
 mod staffing;
 mod steps;
+pub(super) mod stops;
 #[cfg(test)]
 mod tests;
 pub(super) mod wanted;

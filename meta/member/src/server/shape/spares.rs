@@ -48,7 +48,10 @@ pub(super) fn replace(world: &World<'_>, syncs: &mut SyncBudget, next: &mut Next
     let data = world.data;
     let after_ms = settings::number(data, Setting::ReplaceAfter).div_ceil(1000);
     let is_offered = |(address, spare): &(&String, &pb::Spare)| {
-        !spare.leaves && spare.former.is_none() && world.reserved_for(address).is_none()
+        !spare.leaves
+            && spare.former.is_none()
+            && world.reserved_for(address).is_none()
+            && !world.is_leaving(address)
     };
     let pool: Vec<_> = data.spares.iter().filter(is_offered).collect();
     if after_ms == 0 || pool.is_empty() {
@@ -67,6 +70,7 @@ pub(super) fn replace(world: &World<'_>, syncs: &mut SyncBudget, next: &mut Next
             world.down_ms(&it.address).is_some_and(|ms| ms >= after_ms)
                 && !leaves(data, group.id, it)
                 && it.replaced_by == 0
+                && !world.is_leaving(&it.address)
         };
         let (first, lost) = (group.servers.first()?, world.replicas(group).find(is_due)?);
         // A standby's spare gets the data from the leader, so the first server is only its model.
@@ -107,7 +111,7 @@ pub(super) fn replace(world: &World<'_>, syncs: &mut SyncBudget, next: &mut Next
 /// The servers of one machine count as one failure.
 fn too_many_down(world: &World<'_>) -> Option<Problem> {
     let all = || world.data.groups.values().flat_map(members).map(|it| it.address.as_str());
-    let down = || all().filter(|address| world.down_ms(address).is_some());
+    let down = || all().filter(|it| world.down_ms(it).is_some() && !world.is_leaving(it));
     let machine = |address| world.machines.of(address);
     let machines = BTreeSet::from_iter(down().map(machine)).len();
     let is_many = machines * DOWN_SHARE > BTreeSet::from_iter(all().map(machine)).len();

@@ -329,8 +329,7 @@ fn promote(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Nex
     let Some((at, server)) = servers.find(|(_, it)| goal.masters.contains(&it.address)) else {
         return;
     };
-    let is_fit = world.is_in_step(group, server)
-        && !world.answer(&server.address).is_some_and(Observation::is_stopping);
+    let is_fit = world.is_in_step(group, server) && !world.is_leaving(&server.address);
     if group.promotion.is_some() {
         next.problems.push(problem!(AwaitsMaster { group: group.id }));
     } else if at > 0 && group.promotion_failure.is_empty() && is_fit {

@@ -8,7 +8,7 @@ use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Machines, Observation, Polled, Reset, only_copy};
 use codis_standby::Mirrored;
 use codis_state::spares::members;
-use codis_state::{goal, pairing};
+use codis_state::{goal, maintenance, pairing};
 use pb::command::Change;
 use tokio::time::Instant;
 
@@ -23,18 +23,18 @@ pub(in crate::server) type Looks = BTreeMap<String, Observation>;
 
 /// The product at the start of a pass.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct World<'a> {
-    pub(super) data: &'a pb::State,
+pub(in crate::server) struct World<'a> {
+    pub(in crate::server) data: &'a pb::State,
     /// The last poll of the servers in groups.
-    pub(super) facts: &'a BTreeMap<String, Polled>,
+    pub(in crate::server) facts: &'a BTreeMap<String, Polled>,
     /// The servers of the pool, and those whose first sync has failed.
-    pub(super) looks: &'a Looks,
-    pub(super) machines: &'a Machines,
+    pub(in crate::server) looks: &'a Looks,
+    pub(in crate::server) machines: &'a Machines,
     /// Spares that a group has refused lately.
-    pub(super) shunned: &'a BTreeSet<String>,
-    pub(super) now: Instant,
+    pub(in crate::server) shunned: &'a BTreeSet<String>,
+    pub(in crate::server) now: Instant,
     /// Set at a standby. Its groups have no masters: all servers follow the leader.
-    pub(super) standby: Option<&'a Mirrored>,
+    pub(in crate::server) standby: Option<&'a Mirrored>,
 }
 
 /// Something for the leader to do.
@@ -50,6 +50,13 @@ pub(super) enum Step {
         address: String,
         run_id: String,
         how: Reset,
+    },
+    /// See [`codis_reconcile::Operations::answer`].
+    Answer {
+        address: String,
+        run_id: String,
+        answer: codis_reconcile::Answer,
+        is_expendable: bool,
     },
     /// Raises the fence on a server that may have been a master.
     Fence(String),
@@ -138,6 +145,12 @@ impl<'a> World<'a> {
     /// The last poll of a server, if it answered.
     pub(super) fn answer(&self, address: &str) -> Option<&'a Observation> {
         self.facts.get(address)?.answer()
+    }
+
+    /// Whether a server is about to be stopped, or may be at any time.
+    pub(super) fn is_leaving(&self, address: &str) -> bool {
+        maintenance::has_server(self.data, address)
+            || self.answer(address).is_some_and(Observation::is_stopping)
     }
 
     /// For how many milliseconds this leader has had no answer from a server of a group.

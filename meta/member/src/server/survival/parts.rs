@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use codis_problems::{Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Gone, Node};
@@ -103,6 +104,26 @@ impl Surroundings {
             parts.push(part(Kind::Sentinels, processes, quorum.max(data.sentinels.len() / 2 + 1)));
         }
         parts
+    }
+
+    /// Why the members, proxies or sentinels cannot do without a machine while `others` are down.
+    pub(in crate::server) fn need(
+        &self,
+        data: &pb::State,
+        (machine, others): (&str, &[&str]),
+    ) -> Vec<Problem> {
+        let is_lost = |it: &Process| it.machine == machine || others.contains(&&*it.machine);
+        let mut parts = self.parts(data);
+        parts.retain(|part| part.processes.iter().any(|it| it.machine == machine));
+        let problem = |part: &Part| {
+            let count = part.fails_with(is_lost)?;
+            Some(match part.kind {
+                Kind::Members(total) => problem!(StopLeavesNoMajority { count, total }),
+                Kind::Sentinels => problem!(StopLeavesNoQuorum { count }),
+                Kind::Proxies | Kind::Group(_) => problem!(StopLeavesNoProxy {}),
+            })
+        };
+        parts.iter().filter_map(problem).collect()
     }
 
     /// What the product survives with the servers that work now.

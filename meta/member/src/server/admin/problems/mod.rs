@@ -125,6 +125,7 @@ pub(super) fn of(
         let gid = one.subject.as_ref().map(|subject| subject.gid);
         groups(status).filter(|it| Some(it.gid) == gid).for_each(|it| choice::offer(it, one));
     }
+    excuse(status, found.iter_mut().chain(&mut of_servers).chain(&mut troubles));
     found.extend(
         [shortened(outages), shortened(of_servers), of_groups, shortened(troubles)].concat(),
     );
@@ -133,7 +134,9 @@ pub(super) fn of(
         slots(status, &mut found);
     }
     found.extend(migrating(status));
-    found.extend(status.members.iter().flat_map(|all| &all.members).filter_map(member));
+    let members = status.members.iter().flat_map(|all| &all.members);
+    let stays = |id| status.maintenances.iter().all(|it| !it.members.contains(id));
+    found.extend(members.filter(|it| it.active || stays(&it.id)).filter_map(member));
     proxies(status, &mut found);
     found.extend(status.proxies.iter().flat_map(|all| &all.proxies).filter_map(unloaded_file));
     found.extend(status.upgrade.as_ref().and_then(upgrade));
@@ -144,6 +147,16 @@ pub(super) fn of(
     // The sort is stable: within one severity, the order above remains.
     found.sort_by_key(Problem::severity);
     found
+}
+
+/// Makes notes of the problems of servers in maintenance, unless clients notice them.
+fn excuse<'a>(status: &api::Status, problems: impl Iterator<Item = &'a mut Problem>) {
+    let away = || status.maintenances.iter().flat_map(|it| &it.servers);
+    for problem in problems.filter(|it| it.effect() == Effect::None) {
+        if away().any(|server| server == server_of(problem)) {
+            problem.set_severity(Severity::Note);
+        }
+    }
 }
 
 fn is_new_risk(status: &api::Status, problem: &Problem) -> bool {
@@ -442,7 +455,9 @@ fn proxies(status: &api::Status, found: &mut Vec<Problem>) {
     if has_slots && models().all(|model| model.presence() == Presence::Stopped) {
         found.push(problem!(NoProxy {}));
     }
-    let lost = names(&|model| model.presence() == Presence::Lost);
+    let stays =
+        |address: &String| status.maintenances.iter().all(|it| !it.proxies.contains(address));
+    let lost = names(&|model| model.presence() == Presence::Lost && stays(&model.admin_addr));
     if !lost.is_empty() {
         found.push(problem!(ProxiesLost { proxies: some_of(&lost) }));
     }

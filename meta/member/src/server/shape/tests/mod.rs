@@ -1,4 +1,5 @@
 mod fleets;
+mod stops;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
