@@ -271,7 +271,7 @@ mod tests {
     fn every_command_is_in_the_documentation() {
         fn look(command: &clap::Command, path: &str) {
             let docs = include_str!("../../../docs/reference/codis-admin.md");
-            for sub in command.get_subcommands() {
+            for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set()) {
                 let path = format!("{path} {}", sub.get_name());
                 assert!(docs.contains(path.trim()), "docs/reference/codis-admin.md lacks {path}");
                 look(sub, &path);
