@@ -507,10 +507,12 @@ tests:
       - {series: 'codis_meta_raft_member_active{instance="well",member="2"}', values: '0x80'}
       - {series: 'codis_meta_server_up{instance="well",server="a:6379",wanted="replica"}', values: '0x80'}
       - {series: 'codis_backend_connections{backend="a:6379",state="down"}', values: '1x80'}
+      - {series: 'codis_meta_proxies{instance="well",presence="lost"}', values: '1x40 stale'}
+      - {series: 'codis_moves_waiting{instance="well",group="1"}', values: '1x40 stale'}
       - {series: 'codis_meta_member_in_maintenance{instance="well",member="2"}', values: '1x40 stale'}
-      - {series: 'codis_meta_in_maintenance{address="a:18080"}', values: '1x40 stale'}
-      - {series: 'codis_meta_in_maintenance{address="a:11080"}', values: '1x40 stale'}
-      - {series: 'codis_meta_in_maintenance{address="a:6379"}', values: '1x40 stale'}
+      - {series: 'codis_meta_in_maintenance{address="a:18080",kind="member"}', values: '1x40 stale'}
+      - {series: 'codis_meta_in_maintenance{address="a:11080",kind="proxy"}', values: '1x40 stale'}
+      - {series: 'codis_meta_in_maintenance{address="a:6379",kind="server"}', values: '1x40 stale'}
     promql_expr_test:
       - expr: *firing
         eval_time: 20m

@@ -160,7 +160,9 @@ groups:
           runbook_url: docs/operating/troubleshooting.md#slots-are-offline
 
       - alert: CodisMoveWaits
-        expr: max without (instance, pod) (codis_moves_waiting) == 1
+        expr: >-
+          max without (instance, pod) (codis_moves_waiting) == 1
+          unless ignoring (group) count without (instance, pod, address, kind) (codis_meta_in_maintenance{kind="server"})
         for: 5m
         labels:
           severity: warning
@@ -238,7 +240,10 @@ groups:
           runbook_url: docs/operating/troubleshooting.md#a-proxy-is-down
 
       - alert: CodisProxyLost
-        expr: max without (instance, pod) (codis_meta_proxies{presence="lost"}) > 0
+        expr: >-
+          max without (instance, pod) (codis_meta_proxies{presence="lost"}) > 0
+          unless ignoring (presence) max without (instance, pod) (codis_meta_proxies{presence="lost"})
+          <= ignoring (presence) count without (instance, pod, address, kind) (codis_meta_in_maintenance{kind="proxy"})
         for: 10m
         labels:
           severity: warning

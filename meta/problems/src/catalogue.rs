@@ -518,6 +518,9 @@ table! { (Severity, Effect, Remedy);
     StopLeavesTooFewReplicas { group, count, wanted } Note None None
         "a write to group {group} needs {wanted} of its replicas, and {count} would be in sync: add or start one"
         "组 {group} 的写入需要 {wanted} 个从节点，而届时只有 {count} 个已同步：请添加或启动从节点";
+    StopAwaitsMaintenance { machines } Note None None
+        "the product needs it during the maintenance of {machines}: end that first"
+        "在 {machines} 维护期间，本产品需要它：请先结束该维护";
     StopLosesWrites { server, group } Note None CheckServer
         "{server} has writes that the master of group {group} lacks: save them, and sync it"
         "{server} 上有组 {group} 的主节点所缺少的写入：请先保存，再同步它";

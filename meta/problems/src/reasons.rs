@@ -409,6 +409,9 @@ table! { ();
         "部分槽位不属于任何组，其键无处存放：请分配它们";
 
     // Why moved keys are not safe at their target.
+    ReplicaInMaintenance { server, replica }
+        "{server} waits for the end of the maintenance of its replica {replica}, which has to confirm the keys"
+        "{server} 正在等待其从节点 {replica} 的维护结束，因为这些键需要由它确认";
     NoReplicaOnline { server, group, quoted }
         "{server} has no replica online that could confirm the keys: start or sync its replica, or remove it with \
          `codis-admin group del --gid {group} --addr {quoted} --confirm`, or accept the risk with \

@@ -28,7 +28,7 @@ mod report;
 mod role;
 mod track;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,8 +90,8 @@ pub struct Mirrored {
     pub groups: BTreeMap<u32, u32>,
     /// Those of them that have slots.
     pub owners: Vec<u32>,
-    /// The servers that have all that their group should have.
-    pub in_step: BTreeSet<String>,
+    /// The servers that have all that their group should have, each with its run id.
+    pub in_step: BTreeMap<String, String>,
 }
 
 /// What a member brings to [`Standby::new`].

@@ -105,7 +105,7 @@ impl Standby {
     pub fn is_last_copy(&self, state: &pb::State, group: u32, address: &str) -> bool {
         let Some(Mirrored { in_step, .. }) = self.mirrored(state) else { return false };
         let servers = state.groups.get(&group).into_iter().flat_map(|group| &group.servers);
-        servers.map(|it| &it.address).filter(|it| in_step.contains(*it)).eq([address])
+        servers.map(|it| &it.address).filter(|it| in_step.contains_key(*it)).eq([address])
             && pairing::owners(state).contains(&group)
             && self.status(state).is_some_and(|status| !status.connected)
     }

@@ -86,9 +86,9 @@ impl Session {
                 }
                 let done = match self.end_maintenance(&check).await? {
                     true => format!("the maintenance of {machine} is over"),
-                    false => format!("{machine} is not in maintenance"),
+                    false => format!("there is no maintenance of {machine}: see `operation list`"),
                 };
-                (check, done)
+                (api::MaintenanceCheck { obstacles: Vec::new(), waits: Vec::new(), ..check }, done)
             }
         };
         self.output.answer("codis.admin.v1.MaintenanceCheck", &check, || done)
@@ -111,7 +111,9 @@ impl Session {
         let left = |it: &api::MaintenanceCheck| [&it.obstacles[..], &it.waits].concat();
         let check = self.await_none(machine, wait, left).await?;
         if running(&check).is_none() {
-            return Err(Failure::Said(format!("{head}: its maintenance has ended meanwhile")));
+            return Err(Failure::Said(format!(
+                "{head}: its maintenance has reached the limit of --for, or was ended"
+            )));
         } else if left(&check).is_empty() {
             return Ok(check);
         } else if running(&before).is_none() {

@@ -216,7 +216,7 @@ mod tests {
         let members =
             ConfState { voters: vec![1, 2, 3], learners: vec![4], ..ConfState::default() };
         let progress: BTreeMap<u64, Progress> = [(2, 100), (3, 100), (4, learner_at)]
-            .map(|(id, matched)| (id, Progress { matched, active: !down.contains(&id) }))
+            .map(|(id, matched)| (id, Progress { matched, active: !down.contains(&id), heard: 0 }))
             .into();
         let situation = Situation {
             leader: 1,

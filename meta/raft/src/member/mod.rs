@@ -375,8 +375,9 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
         }
         let since = self.ticks.saturating_sub(2 * self.config.election_ticks as u64);
         let of = |id: &u64, matched: u64| {
-            let active = self.heard.get(id).is_some_and(|heard| *heard >= since);
-            (*id, Progress { matched, active })
+            let heard = self.heard.get(id).copied();
+            let active = heard.is_some_and(|heard| heard >= since);
+            (*id, Progress { matched, active, heard: heard.unwrap_or(0) })
         };
         self.node
             .raft

@@ -119,6 +119,8 @@ pub struct Progress {
     pub matched: u64,
     /// Whether it has sent anything within the last two election timeouts.
     pub active: bool,
+    /// The tick of its last message.
+    pub heard: u64,
 }
 
 /// A member's view of itself and the group.

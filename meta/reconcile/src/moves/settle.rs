@@ -6,6 +6,7 @@ use std::time::Duration;
 use codis_conventions::info::Replication;
 use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS, WAIT_KEY};
 use codis_proto::meta::v1 as pb;
+use codis_state::maintenance;
 use codis_state::own_replicas;
 use futures_util::future::join_all;
 
@@ -164,7 +165,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             }
             if safe == Safe::AtReplica && online_replicas(link).await? == 0 {
                 let Some(replica) = self.expected_replica(group).await? else { return Ok(()) };
-                return Err(unfit!(link, NoReplicaOnline { group, quoted: word(&replica) }));
+                let address = replica.clone();
+                let is_away = move |state: &pb::State| maintenance::has_server(state, &address);
+                return Err(match self.member.read_stale(is_away).await? {
+                    true => unfit!(link, ReplicaInMaintenance { replica }),
+                    false => unfit!(link, NoReplicaOnline { group, quoted: word(&replica) }),
+                });
             }
             if self.net.now() >= until {
                 let time = format!("{most:?}");

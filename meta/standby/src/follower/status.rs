@@ -91,7 +91,7 @@ impl Session {
     pub(crate) fn mirrored(&self, state: &pb::State) -> Mirrored {
         let model = self.model();
         let heartbeat = model.journal.heartbeat.clone().unwrap_or_default();
-        let mut in_step = std::collections::BTreeSet::new();
+        let mut in_step = std::collections::BTreeMap::new();
         for group in state.groups.keys().copied() {
             let has_data =
                 heartbeat.groups.contains_key(&group) || pairing::owners(state).contains(&group);
@@ -99,9 +99,8 @@ impl Session {
                 true => Vec::from_iter(model.on_time(state, group)),
                 false => Vec::from_iter(model.fed(state, group)),
             };
-            in_step.extend(
-                servers.into_iter().filter(|it| it.1.takes_data()).map(|it| it.0.to_owned()),
-            );
+            let usable = servers.into_iter().filter(|(_, facts)| facts.takes_data());
+            in_step.extend(usable.map(|(address, it)| (address.to_owned(), it.run_id.clone())));
         }
         Mirrored { groups: heartbeat.groups, owners: heartbeat.owners, in_step }
     }

@@ -17,7 +17,7 @@ fn a_machine_in_maintenance_has_no_master_and_its_absence_is_no_warning() {
 
     admin.run(&format!("maintenance begin {one}"));
     assert_eq!(info(&servers[0], "role"), "slave");
-    assert!(admin.refused(&format!("maintenance begin {other}")).contains("no other server"));
+    assert!(admin.refused(&format!("maintenance begin {other}")).contains("end that first"));
     let promote = format!("group promote --gid 1 --addr {}", servers[0].address());
     assert!(admin.refused(&promote).contains("maintenance end"));
     servers[0].kill();
@@ -74,6 +74,8 @@ fn a_loop_takes_every_machine_from_redis_7_0_to_8_8_without_a_failed_request() {
         let members = json(&cluster.admin, "meta status");
         assert_ne!(items(&members["members"])[at]["role"], "leader");
         cluster.group.members[at].kill();
+        let refusal = cluster.admin.refused(&format!("maintenance end {host} --wait 0.1"));
+        assert!(refusal.contains(cluster.group.members[at].address()), "{refusal}");
         let is_there = |it: &&mut Redis| it.address().starts_with(host);
         servers.iter_mut().filter(is_there).for_each(Redis::kill);
         problem(&cluster.admin, "ServerSilent");

@@ -1,14 +1,17 @@
 //! Says what runs on a machine, whether it may stop, and whether it is back.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use codis_problems::{Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_raft::Progress;
+use codis_raft::node::{Gone, Node};
 use codis_reconcile::Machines;
 use codis_service::address;
 use codis_state::{maintenance, server_address};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::{Request, Status};
 
 use super::problems::some_of;
@@ -17,6 +20,8 @@ use crate::server::serving::Serving;
 use crate::server::shape::stops;
 use crate::server::shape::world::{Looks, World};
 use crate::server::survival::Surroundings;
+
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The product's name for a machine that an operator has named. The address of a server stays.
 fn resolved(machines: &Machines, name: &str) -> String {
@@ -46,7 +51,10 @@ fn processes(
     if found.servers.is_empty() && found.members.is_empty() && found.proxies.is_empty() {
         let all = servers.chain(raft.addresses.values()).map(|it| machines.of(it).to_owned());
         let all = some_of(&Vec::from_iter(BTreeSet::from_iter(all)));
-        let message = format!("nothing of the product runs on {name:?}: its machines are {all}");
+        let message = match server_address(name) {
+            Ok(_) => format!("{name:?} is no server of the product: its machines are {all}"),
+            Err(_) => format!("nothing of the product runs on {name:?}: its machines are {all}"),
+        };
         return Err(Status::not_found(message));
     }
     Ok(found)
@@ -63,7 +71,6 @@ fn check_servers(world: &World<'_>, own: &pb::Maintenance, check: &mut api::Main
     let stops = |it: &pb::Server| own.servers.contains(&it.address);
     let leaves = |it: &pb::Server| maintenance::has_server(world.data, &it.address);
     for group in world.data.groups.values().filter(|it| it.servers.iter().any(stops)) {
-        check.obstacles.extend(stops::obstacle(world, group, &|it| stops(it) || leaves(it)));
         if let Some(wait) = stops::wait(world, group, (&stops, &leaves)) {
             let (time, reason) =
                 (time_text(group.promotion_failure_unix_ms), &group.promotion_failure);
@@ -92,27 +99,63 @@ fn absent_workers(
     members.chain(proxies.map(|address| problem!(ProxyNotBack { address }))).collect()
 }
 
+/// Waits until each member has sent a new message, or counts as silent.
+async fn hear_members(node: &Node) -> Result<(), Gone> {
+    let before = node.status().await?.progress;
+    let is_open = |(id, now): (&u64, &Progress)| {
+        now.active && before.get(id).is_some_and(|it| it.heard == now.heard)
+    };
+    while node.status().await?.progress.iter().any(is_open) {
+        sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+/// Why the product cannot do without a machine, while those of `others` are down.
+fn obstacles(
+    (world, surroundings): (&World<'_>, &Surroundings),
+    own: &pb::Maintenance,
+    others: &[&pb::Maintenance],
+) -> Vec<Problem> {
+    let machine = |it: &pb::Maintenance| resolved(world.machines, &it.machine);
+    let machines = Vec::from_iter(others.iter().map(|it| machine(it)));
+    let machines = Vec::from_iter(machines.iter().map(String::as_str));
+    let mut found = surroundings.need(world.data, (&machine(own), &machines));
+    let stops = |it: &pb::Server| own.servers.contains(&it.address);
+    let is_down = |it: &pb::Server| {
+        stops(it) || others.iter().any(|other| other.servers.contains(&it.address))
+    };
+    let groups = world.data.groups.values().filter(|it| it.servers.iter().any(stops));
+    found.extend(groups.filter_map(|group| stops::obstacle(world, group, &is_down)));
+    found
+}
+
 pub(super) async fn check(
     serving: &Serving,
     request: Request<api::CheckMaintenanceRequest>,
 ) -> Result<api::MaintenanceCheck, Status> {
-    // The last poll may be from before a stop.
+    // What the leader knows may be from before a stop.
+    hear_members(&serving.node).await?;
     serving.servers.ask_all().await.map_err(|lost| Status::unavailable(lost.to_string()))?;
     let data = &serving.node.read(|state| state.data().clone()).await?;
     let (surroundings, raft) = (Surroundings::of(serving).await?, serving.node.status().await?);
     let (machines, facts) = (&surroundings.machines, &*serving.servers.polled());
     let own = processes((data, &raft), machines, &request.get_ref().machine)?;
 
-    let others = Vec::from_iter(data.maintenances.keys().map(|it| resolved(machines, it)));
-    let others = Vec::from_iter(others.iter().map(String::as_str));
+    let (mirrored, looks, shunned) = (serving.standby.mirrored(data), &Looks::new(), &[].into());
+    let (now, standby) = (Instant::now(), mirrored.as_ref());
+    let world = &World { data, facts, looks, machines, shunned, now, standby };
     let mut check = api::MaintenanceCheck {
-        obstacles: surroundings.need(data, (&resolved(machines, &own.machine), &others)),
+        obstacles: obstacles((world, &surroundings), &own, &[]),
         absences: absent_workers((data, &raft), &own),
         ..Default::default()
     };
-    let (mirrored, looks, shunned) = (serving.standby.mirrored(data), &Looks::new(), &[].into());
-    let (now, standby) = (Instant::now(), mirrored.as_ref());
-    check_servers(&World { data, facts, looks, machines, shunned, now, standby }, &own, &mut check);
+    let others = Vec::from_iter(data.maintenances.values().filter(|it| it.machine != own.machine));
+    if check.obstacles.is_empty() && !obstacles((world, &surroundings), &own, &others).is_empty() {
+        let machines = some_of(&Vec::from_iter(others.iter().map(|it| it.machine.clone())));
+        check.obstacles.push(problem!(StopAwaitsMaintenance { machines }));
+    }
+    check_servers(world, &own, &mut check);
     let leads = own.members.contains(&raft.id);
     check.waits.extend(leads.then(|| problem!(StopAwaitsLeader { member: raft.id })));
     Ok(api::MaintenanceCheck { maintenance: Some(own), ..check })

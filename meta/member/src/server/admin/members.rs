@@ -424,7 +424,9 @@ mod tests {
             progress: addresses
                 .iter()
                 .filter(|(id, _)| *id != 1)
-                .map(|(id, _)| (*id, raft::Progress { matched: 90 - id, active: *id != 3 }))
+                .map(|(id, _)| {
+                    (*id, raft::Progress { matched: 90 - id, active: *id != 3, heard: 0 })
+                })
                 .collect(),
             fault: None,
         }

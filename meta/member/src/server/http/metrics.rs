@@ -115,10 +115,12 @@ async fn write_member(page: &mut Page, serving: &Serving) -> Result<(), Gone> {
 
 fn write_maintenance(page: &mut Page, all: &[pb::Maintenance], raft: &raft::Status) {
     let members = BTreeSet::from_iter(all.iter().flat_map(|it| &it.members));
-    let others = all.iter().flat_map(|it| it.servers.iter().chain(&it.proxies));
-    let addresses = members.iter().filter_map(|id| raft.addresses.get(id)).chain(others);
-    let samples = BTreeSet::from_iter(addresses).into_iter();
-    let samples = samples.map(|address| (vec![("address", address.clone())], 1));
+    let addresses = members.iter().filter_map(|id| raft.addresses.get(id)).map(|it| (it, "member"));
+    let servers = all.iter().flat_map(|it| &it.servers).map(|it| (it, "server"));
+    let proxies = all.iter().flat_map(|it| &it.proxies).map(|it| (it, "proxy"));
+    let samples = BTreeSet::from_iter(addresses.chain(servers).chain(proxies)).into_iter();
+    let samples =
+        samples.map(|(at, kind)| (vec![("address", at.clone()), ("kind", kind.to_owned())], 1));
     let help = "The servers, members and proxies that may be down; only on the leader.";
     page.family(Gauge, "codis_meta_in_maintenance", help, samples);
     let samples = members.iter().map(|id| (vec![("member", id.to_string())], 1));

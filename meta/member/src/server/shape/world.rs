@@ -179,7 +179,8 @@ impl<'a> World<'a> {
     /// Whether a replica follows its group's master closely.
     pub(super) fn is_in_step(&self, group: &pb::Group, replica: &pb::Server) -> bool {
         if let Some(standby) = self.standby {
-            return standby.in_step.contains(&replica.address);
+            let both = standby.in_step.get(&replica.address).zip(self.answer(&replica.address));
+            return both.is_some_and(|(run_id, seen)| seen.stored_run_id() == run_id);
         }
         let is_settled = replica.in_step && replica.sync.is_none() && replica.deposed.is_none();
         let both = self.answer(&replica.address).zip(self.master(group));

@@ -49,7 +49,9 @@ fn with_world<T>(
 fn answers(words: &str, write_acks: u32, is_standby: bool) -> String {
     let product = product(words, write_acks);
     let servers = &product.data.groups[&1].servers;
-    let in_step = servers.iter().filter(|it| it.in_step).map(|it| it.address.clone()).collect();
+    let run = |it: &pb::Server| product.facts[&it.address].last.stored_run_id().to_owned();
+    let in_step =
+        servers.iter().filter(|it| it.in_step).map(|it| (it.address.clone(), run(it))).collect();
     let standby = is_standby.then(|| Mirrored { in_step, ..Default::default() });
     with_world(&product, standby.as_ref(), |world| {
         let mut next = Next::default();
@@ -134,5 +136,20 @@ fn no_spare_replaces_a_server_in_maintenance_and_none_in_maintenance_is_used() {
         let maintenance = pb::Maintenance { servers: vec![away.to_owned()], ..Default::default() };
         product.data.maintenances.insert(away.to_owned(), maintenance);
         assert_eq!(product.healed(10 * MINUTE_MS).0.len(), used, "{away}");
+    }
+}
+
+#[test]
+fn a_restarted_server_of_a_standby_is_not_ready_by_what_its_last_run_had() {
+    let product = product("- -", 0);
+    let group = &product.data.groups[&1];
+    let server = &group.servers[1];
+    let run = product.facts[&server.address].last.stored_run_id();
+    for (known, expected) in [(run, true), ("an earlier run", false)] {
+        let in_step = [(server.address.clone(), known.to_owned())].into();
+        let standby = Mirrored { in_step, ..Default::default() };
+        let found =
+            with_world(&product, Some(&standby), |world| stops::is_ready(world, group, server));
+        assert_eq!(found, expected, "{known}");
     }
 }
