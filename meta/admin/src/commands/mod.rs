@@ -81,6 +81,12 @@ pub(crate) struct Session {
 /// Why it failed.
 pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
     let output = Output::new(cli.json);
+    if let Command::Helm(command) = cli.command
+        && command.precedes_installation()?
+    {
+        output.said("nothing is installed yet");
+        return Ok(());
+    }
     let timeout = cli.group.timeout;
     let password = password(&cli.group)?;
     let mut session = Session { client: connect(cli.group, &password)?, output, timeout };

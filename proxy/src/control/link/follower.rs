@@ -77,9 +77,9 @@ impl Follower {
         loop {
             let last = *stopping.borrow();
             let is_stopping = last.is_some();
-            // A process that was replaced must leave the list. Otherwise the group notices by
-            // itself that the proxy is gone, or has ended the proxy.
-            if last.is_some_and(|last| !last.succeeded) {
+            // A proxy that has registered would count as lost, and one that was replaced must leave
+            // the list. The leader may be changing, as in a rollout of all programs.
+            if last.is_some_and(|last| !last.succeeded && self.tokens.is_empty()) {
                 return;
             }
             let address = self.addresses.take();

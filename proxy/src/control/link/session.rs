@@ -213,10 +213,7 @@ impl<'a> Session<'a> {
                 }
             };
             match event {
-                Event::Stopping(last) => {
-                    self.say_goodbye(last).await;
-                    return Ok(());
-                }
+                Event::Stopping(last) => return self.say_goodbye(last).await,
                 Event::Message(body) => self.take(body).await?,
                 Event::Done(done) => self.outcomes.waiting.push_back(*done),
                 Event::Room if ack_due => self.acknowledge(ack),
@@ -338,18 +335,24 @@ impl<'a> Session<'a> {
     }
 
     /// Sends the remaining outcomes of orders, tells the member that the proxy stops, and waits
-    /// until the member has ended the stream.
-    async fn say_goodbye(self, last: wire::Stopping) {
+    /// until the member has ended the stream. It fails if the member does not lead any more.
+    async fn say_goodbye(self, last: wire::Stopping) -> Result<(), Failure> {
         let Self { out, mut inbound, outcomes, .. } = self;
         while let Ok(done) = outcomes.arriving.try_recv() {
             outcomes.waiting.push_back(done);
         }
         for body in outcomes.waiting.drain(..).chain([ProxyBody::Stopping(last)]) {
-            // If the stream has ended in the meantime, nobody needs to be told.
+            // If the stream has ended in the meantime, its last message says why.
             let _ = out.send(message(body)).await;
         }
         drop(out);
-        while next(&mut inbound).await.is_ok() {}
+        loop {
+            match inbound.message().await.map_err(|status| Failure::of_status(&status)) {
+                Ok(Some(_)) => {}
+                Err(failure @ Failure::Unavailable { .. }) => return Err(failure),
+                Ok(None) | Err(_) => return Ok(()),
+            }
+        }
     }
 }
 

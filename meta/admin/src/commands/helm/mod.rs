@@ -50,6 +50,16 @@ pub(crate) enum HelmCommand {
     Passwords,
 }
 
+impl HelmCommand {
+    /// Argo CD runs the hooks of an upgrade before an installation too, when no Secret exists.
+    pub(super) fn precedes_installation(self) -> Result<bool, Failure> {
+        let values = Values::from_environment()?;
+        Ok(matches!(self, Self::Before)
+            && is_gone(&values.members[0].addr)
+            && is_gone(&values.first_server))
+    }
+}
+
 impl From<Harm> for Failure {
     fn from(harm: Harm) -> Self {
         Self::Said(format!(
@@ -81,13 +91,6 @@ impl Session {
     ) -> Result<(), Failure> {
         let values = Values::from_environment()?;
         match command {
-            // Argo CD runs the hooks of an upgrade before an installation too.
-            HelmCommand::Before
-                if is_gone(&values.members[0].addr) && is_gone(&values.first_server) =>
-            {
-                self.output.said("nothing is installed yet");
-                Ok(())
-            }
             HelmCommand::Before => self.before(&values, &Servers::new(&values, password)?).await,
             HelmCommand::After => self.after(&values).await,
             HelmCommand::Ready => self.ready(&values).await,

@@ -309,6 +309,20 @@ async fn the_stop_notice_is_the_last_message() {
 }
 
 #[tokio::test]
+async fn a_proxy_that_stops_during_a_change_of_leader_tells_the_next_one() {
+    let mut member = Member::start().await;
+    let proxy = Proxy::start(&[&member.address], None);
+    let (_, stream) = member.welcome(&topology(3, 1)).await;
+    proxy.status(|status| status.connected).await;
+    drop(stream);
+    proxy.status(|status| !status.connected).await;
+    // Without the time limit of `stop`.
+    proxy.link.shared.stopping.send_replace(Some(wire::Stopping::default()));
+    let (_, mut stream) = member.welcome(&topology(3, 1)).await;
+    while !matches!(stream.next().await.expect("it says so first"), ProxyBody::Stopping(_)) {}
+}
+
+#[tokio::test]
 async fn a_proxy_whose_group_is_down_exits_without_waiting() {
     let proxy = Proxy::start(&[&nobody()], None);
     proxy.status(|status| !status.last_refusal.is_empty()).await;
