@@ -202,6 +202,7 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:
   codis-admin import --from redis://10.0.0.1:6379      # runs until Ctrl-C
   codis-admin import --from redis://10.0.0.1:6379/0 --filter 'user:*' --db 0=3 --on-conflict skip
+  codis-admin import --twemproxy nutcracker.yml
   codis-admin import --rdb dump.rdb")]
     Import(Box<Import>),
     /// Compare the data of another Redis or a Redis Cluster with this product, key by key

@@ -20,7 +20,7 @@ use crate::origin::Origin;
 use crate::overlap::Rivals;
 use crate::wire::{Pipeline, is, is_any};
 use crate::write::write_copies;
-use crate::{ImportError, Result, Shared};
+use crate::{ImportError, Result, Share, Shared};
 use codis_replication::replay::{Replayed, has_own_form};
 use codis_replication::{Command, CommandStream};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -49,6 +49,8 @@ pub(crate) struct Applier {
     /// The database that the stream has selected.
     pub(crate) database: u64,
     only: Option<u64>,
+    /// The only keys that are copied.
+    pub(crate) share: Option<Share>,
     /// The number of its source.
     pub(crate) source: usize,
     rivals: Rivals,
@@ -88,6 +90,7 @@ impl Applier {
             lanes: HashMap::new(),
             database: 0,
             only,
+            share: None,
             source: 0,
             rivals: Rivals::default(),
             batches: BTreeMap::new(),
@@ -149,9 +152,20 @@ impl Applier {
             return Ok(());
         }
         let removes = ["DEL", "UNLINK", "HDEL"].iter().any(|name| command.is(name));
+        let is_written = |database: u64, key: &[u8]| {
+            let is_meant = self.is_meant(database, key);
+            if !is_meant && !removes && self.is_in_scope(database, key) {
+                self.shared.stray_write(key);
+            }
+            is_meant
+        };
         let is_meant = match &meaning {
-            Meaning::Keys(at) => at.iter().any(|at| self.is_meant(self.database, command.arg(*at))),
-            Meaning::Changed(keys) => keys.iter().any(|(of, key)| self.is_meant(*of, key)),
+            Meaning::Keys(at) => {
+                at.iter().filter(|at| is_written(self.database, command.arg(**at))).count() > 0
+            }
+            Meaning::Changed(keys) => {
+                keys.iter().filter(|(of, key)| is_written(*of, key)).count() > 0
+            }
             _ => true,
         };
         self.writes += u64::from(!removes && is_meant);
@@ -250,6 +264,11 @@ impl Applier {
 
     /// Whether a key in a database of the source is to be copied.
     fn is_meant(&self, database: u64, key: &[u8]) -> bool {
+        self.is_in_scope(database, key) && self.share.as_ref().is_none_or(|share| share.has(key))
+    }
+
+    /// The same, whichever server of a pool owns it.
+    fn is_in_scope(&self, database: u64, key: &[u8]) -> bool {
         self.only.is_none_or(|only| only == database)
             && self.shared.scope.takes(key)
             && !self.shared.is_skipped(self.shared.scope.database(database), key)

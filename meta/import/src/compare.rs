@@ -40,8 +40,9 @@ impl Differences {
 }
 
 /// How much a comparison covers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Depth {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Depth {
     /// The values of some keys.
     Sample,
     /// Also whether every key exists.
@@ -122,6 +123,11 @@ impl Wanted {
 
     pub(crate) fn with_skew(self, skew_ms: i64) -> Self {
         Self { skew_ms, ..self }
+    }
+
+    /// Whether a difference of its value would count. See [`Self::other_value`] for `is_strict`.
+    pub(crate) fn has_value(&self, is_strict: bool) -> bool {
+        self.bytes > 0 && self.digest.is_some_and(|digest| is_strict || !digest.is_opaque)
     }
 
     /// Whether the target may have deleted it by now.

@@ -23,7 +23,7 @@ pub async fn discover(named: Vec<Server>) -> Result<Vec<Server>> {
             return Err(ImportError::Source { address: server.address, why });
         }
         let mut origin = Origin::new(server.clone());
-        let servers = if origin.is_cluster().await? {
+        let servers = if server.share.is_none() && origin.is_cluster().await? {
             masters(&server, &mut origin).await?
         } else {
             vec![server]

@@ -8,6 +8,7 @@ use crate::{Result, Shared, functions};
 /// Copies every key that exists all the while.
 pub(crate) async fn copy_all(shared: &Shared, origin: &mut Origin) -> Result<()> {
     let mut lane = Lane::new(shared.proxies.clone(), 0);
+    let server = origin.source.server();
     for code in origin.libraries().await? {
         functions::load(&mut lane, shared, code.as_bytes()).await?;
     }
@@ -17,7 +18,9 @@ pub(crate) async fn copy_all(shared: &Shared, origin: &mut Origin) -> Result<()>
         while let Some(at) = cursor.take() {
             let mut keys;
             (cursor, keys) = origin.scan(database, &at).await?;
-            keys.retain(|key| shared.scope.takes(key) && !shared.is_skipped(to, key));
+            keys.retain(|key| {
+                shared.scope.takes(key) && !shared.is_skipped(to, key) && server.owns(key)
+            });
             while !keys.is_empty() {
                 let items =
                     origin.copy(database, &mut keys).await?.into_iter().map(|copy| copy.item);

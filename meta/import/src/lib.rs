@@ -18,7 +18,7 @@
 //! - [`reconcile`] gives the verdict. It uses the target's [`census`], and [`compare`]s keys, as
 //!   [`verify`](verify()) does.
 //! - [`discover`](discover()) finds the masters of a Redis Cluster. [`rights`] and [`target`]
-//!   refuse an import that cannot end well.
+//!   refuse an import that cannot end well. [`twemproxy`] finds the servers of a pool.
 //! - [`own`] knows the keys that the target had before, and [`overlap`] those of other sources.
 //! - [`state`] records the progress of an import, so that another one can continue it.
 
@@ -51,17 +51,19 @@ mod source;
 mod spool;
 mod state;
 mod target;
+mod twemproxy;
 mod verify;
 mod wire;
 mod write;
 
-pub use compare::Differences;
+pub use compare::{Depth, Differences};
 pub use discover::{check_target, discover};
 pub use error::{ImportError, Result};
 pub use file::{Coverage, Extra, Surplus, conflicts, import_file, import_own_file};
 pub use progress::{Phase, Progress, Seen, SourceProgress, printable};
 pub use scope::{InvalidPatterns, Scope};
 pub use server::Server;
+pub use twemproxy::{Char, Share, pool_servers};
 pub use verify::{Compared, verify};
 
 use census::Census;
@@ -167,7 +169,7 @@ struct Shared {
     census: Option<Census>,
     expiring: Expiring,
     own: OwnKeys,
-    /// Set if there are several sources, unless a Redis Cluster keeps their keys apart.
+    /// Set if there are several sources, unless a Redis Cluster or a pool keeps their keys apart.
     owners: OnceLock<Owners>,
     progress: Arc<Progress>,
     /// Keys of the target that must not be changed.
@@ -203,6 +205,15 @@ impl Shared {
         self.progress.skipped.fetch_add(is_new.into(), Relaxed);
     }
 
+    /// A client has written a key on a server of a pool that does not own it.
+    fn stray_write(&self, key: &[u8]) {
+        self.progress.trouble(format!(
+            "key '{}' was written on a server that does not own it: the pool's file is not the one \
+             in use, a server is ejected, or a script or a client bypasses the pool",
+            key.escape_ascii()
+        ));
+    }
+
     fn was_empty(&self) -> bool {
         self.census.as_ref().is_some_and(Census::is_empty)
     }
@@ -235,7 +246,7 @@ pub async fn import(
         let checked = rights::check(server, Side::Source, settings.scope.takes_all()).await;
         checked.map_err(|error| origin.failed(error))?;
         named.push(Named { name: server.name(), histories: origin.histories().await? });
-        may_overlap |= sources.len() > 1 && !origin.is_cluster().await?;
+        may_overlap |= sources.len() > 1 && server.share.is_none() && !origin.is_cluster().await?;
     }
     let census = settings.prepare_target().await?;
     let names: Vec<String> = sources.iter().map(Server::name).collect();

@@ -107,7 +107,7 @@ impl Live {
         }
         let commands = origin.commands().await?;
         let mut applier = Applier::new(self.shared.clone(), commands, self.server.database);
-        applier.source = self.number;
+        (applier.source, applier.share) = (self.number, self.server.share.clone());
         let start = match &from {
             Some(position) => Start::Behind { id: position.id.clone(), offset: position.offset },
             None => Start::Snapshot { settings: origin.snapshot_settings().await? },
@@ -193,7 +193,7 @@ impl Live {
     async fn snapshot(&mut self, feed: &mut Feed, database: &mut u64) -> Result<Copied> {
         let existing = if self.shared.is_resumed { Existing::Outdated } else { Existing::Conflict };
         let mut snapshot = Snapshot::new(self.shared.clone(), self.server.database, existing);
-        snapshot.source = self.number;
+        (snapshot.source, snapshot.share) = (self.number, self.server.share.clone());
         loop {
             let event = match feed.link.next() {
                 Err(LinkError::Snapshot(error)) if error.is_too_new() => {

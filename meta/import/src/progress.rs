@@ -1,5 +1,6 @@
 //! The progress of an import, for display.
 
+use crate::compare::Depth;
 use crate::verify::Compared;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -61,6 +62,10 @@ pub struct Seen {
     pub refused: Option<String>,
     /// The number of keys that were compared with the source at the end.
     pub compared: u64,
+    /// How many of them were compared by value.
+    pub compared_values: u64,
+    /// How much that comparison covers, once it has begun.
+    pub comparison: Option<Depth>,
     /// What the operator should know, although it is no problem.
     pub notes: Vec<String>,
     /// The progress of each source.
@@ -75,6 +80,7 @@ pub struct Progress {
     pub(crate) commands: AtomicU64,
     pub(crate) skipped: AtomicU64,
     pub(crate) compared: Compared,
+    pub(crate) depth: Mutex<Option<Depth>>,
     notes: Mutex<Vec<String>>,
     troubles: Mutex<(u64, Vec<String>)>,
     /// Why data of a source cannot wait, by the source's number.
@@ -104,6 +110,8 @@ impl Progress {
             not_copied,
             refused: self.refused.lock().values().next().cloned(),
             compared: self.compared.keys.load(Relaxed),
+            compared_values: self.compared.values.load(Relaxed),
+            comparison: *self.depth.lock(),
             notes: self.notes.lock().clone(),
             sources: self.sources.lock().clone(),
         }

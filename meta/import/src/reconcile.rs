@@ -25,12 +25,14 @@ pub(crate) async fn doubt(
 
 /// The depth of the comparison. It is announced if it may take long.
 pub(crate) fn depth(shared: &Shared, doubt: Option<&Doubt>) -> Depth {
-    let Some(Doubt { depth, why }) = doubt.filter(|_| !shared.verifies) else {
-        return if shared.verifies { Depth::Values } else { Depth::Sample };
-    };
-    let what = if *depth == Depth::Keys { "looking up every key" } else { "comparing all data" };
-    shared.progress.note(format!("{what}, because {why}"));
-    *depth
+    let depth =
+        if shared.verifies { Depth::Values } else { doubt.map_or(Depth::Sample, |it| it.depth) };
+    if let Some(Doubt { why, .. }) = doubt.filter(|_| !shared.verifies) {
+        let what = if depth == Depth::Keys { "looking up every key" } else { "comparing all data" };
+        shared.progress.note(format!("{what}, because {why}"));
+    }
+    *shared.progress.depth.lock() = Some(depth);
+    depth
 }
 
 /// Says that the target may have keys of an earlier import, which cannot be told from its own.
@@ -66,8 +68,14 @@ pub(crate) async fn sources(shared: &Shared, sources: Vec<(Origin, KeyLog)>) -> 
         }
     }
     let mut lane = Lane::new(shared.proxies.clone(), 0);
-    let is_counted = shared.scope.takes_all();
-    let uncounted = Doubt { depth: Depth::Keys, why: "--filter makes counts useless".to_owned() };
+    let is_pool = origins.iter().any(|origin| origin.source.server().share.is_some());
+    let is_counted = shared.scope.takes_all() && !is_pool;
+    let why = if is_pool {
+        "a pool's servers may have old copies"
+    } else {
+        "--filter makes counts useless"
+    };
+    let uncounted = Doubt { depth: Depth::Keys, why: why.to_owned() };
     let doubt = doubt(&mut lane, shared, is_counted.then_some(&copied)).await?;
     let depth = depth(shared, doubt.as_ref().or((!is_counted).then_some(&uncounted)));
     if let Some(owners) = shared.owners.get().filter(|_| depth != Depth::Sample) {
@@ -84,6 +92,7 @@ pub(crate) async fn sources(shared: &Shared, sources: Vec<(Origin, KeyLog)>) -> 
         differences: Differences::default(),
     };
     verifier.sources().await?;
+    shared.progress.compared.strays().into_iter().for_each(|note| shared.progress.note(note));
     if depth == Depth::Values && shared.was_empty() {
         // A lost DEL shows only here. If the target had keys, they cannot be told from such a key.
         verifier.target().await?;

@@ -1,5 +1,6 @@
 //! The address of a server, and the credentials for it.
 
+use crate::twemproxy::Share;
 use codis_client::Login;
 use codis_service::address::{AddressError, Url};
 use codis_service::tls::Dialing;
@@ -18,6 +19,8 @@ pub struct Server {
     pub is_encrypted: bool,
     /// The certificates for TLS.
     pub dialing: Option<Dialing>,
+    /// The only keys to use, if it is a server of a pool.
+    pub share: Option<Share>,
 }
 
 impl std::fmt::Debug for Server {
@@ -37,7 +40,14 @@ impl Server {
             database: None,
             is_encrypted: false,
             dialing: None,
+            share: None,
         }
+    }
+
+    /// Whether clients find this key here.
+    #[must_use]
+    pub fn owns(&self, key: &[u8]) -> bool {
+        self.share.as_ref().is_none_or(|share| share.has(key))
     }
 
     /// Its address, with its only database if it has one: `host:port/3`.

@@ -4,7 +4,7 @@ use crate::functions;
 use crate::lane::Lane;
 use crate::large::{Large, is_large};
 use crate::write::{Existing, Item, VALUE_BYTES_MAX, may_write, too_large, write, wrote_large};
-use crate::{ImportError, Result, Shared};
+use crate::{ImportError, Result, Share, Shared};
 use codis_replication::rdb::{Event, Key, Kind};
 use codis_replication::{payload, rewrite};
 use std::mem;
@@ -26,6 +26,8 @@ pub(crate) struct Snapshot {
     shared: Arc<Shared>,
     /// The only database that is copied.
     only: Option<u64>,
+    /// The only keys that are copied.
+    pub(crate) share: Option<Share>,
     existing: Existing,
     /// Changes the times of fields.
     pub(crate) field_time: Option<fn(u64) -> u64>,
@@ -62,6 +64,7 @@ impl Snapshot {
         Self {
             shared,
             only,
+            share: None,
             existing,
             field_time: None,
             source: 0,
@@ -85,6 +88,7 @@ impl Snapshot {
                 // An earlier attempt may have found that the target has a key of its own.
                 let is_meant = self.only.is_none_or(|only| only == key.database)
                     && self.shared.scope.takes(key.name)
+                    && self.share.as_ref().is_none_or(|share| share.has(key.name))
                     && !self.shared.is_skipped(database, key.name);
                 if let Some(owners) = self.shared.owners.get().filter(|_| is_meant) {
                     owners.claim(self.source, database, key.name).for_each(drop);

@@ -9,6 +9,8 @@ use crate::origin::Origin;
 use crate::wire::scanned;
 use crate::{ImportError, Result, Scope, Server};
 use codis_conventions::info::keyspace;
+use codis_conventions::text::count;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -30,12 +32,48 @@ const SUSPECTS_MAX: usize = 100_000;
 pub struct Compared {
     /// The number of keys of the sources that were compared.
     pub keys: AtomicU64,
+    /// How many of them were compared by value.
+    pub(crate) values: AtomicU64,
     /// The number of keys of the target that were looked up in the sources.
     pub target_keys: AtomicU64,
     /// The number of keys that differ.
     pub different: AtomicU64,
     /// The number of keys that seem to differ, and are checked again.
     pub suspects: AtomicU64,
+    /// The number of keys on servers of a pool that do not own them, and an example.
+    strays: Mutex<(u64, Vec<u8>)>,
+}
+
+impl Compared {
+    /// Counts keys that are about to be compared.
+    pub(crate) fn add(&self, keys: &[Wanted], depth: Depth) {
+        self.keys.fetch_add(keys.len() as u64, Relaxed);
+        let values = keys.iter().filter(|key| key.has_value(depth == Depth::Values));
+        self.values.fetch_add(values.count() as u64, Relaxed);
+    }
+
+    /// What to say about the keys that a pool does not show, if there are any.
+    #[must_use]
+    pub fn strays(&self) -> Option<String> {
+        let (number, example) = self.strays.lock().clone();
+        let arm = if example.is_ascii() { "" } else { ". If twemproxy runs on ARM, give --arm" };
+        (number > 0).then(|| {
+            format!(
+                "left out {}, such as '{}', on servers that do not own them. twemproxy does not show \
+                 such keys, but scripts may use them{arm}",
+                count(number, "key"),
+                example.escape_ascii()
+            )
+        })
+    }
+
+    fn stray(&self, key: Vec<u8>) {
+        let mut strays = self.strays.lock();
+        strays.0 += 1;
+        if strays.0 == 1 || strays.1.is_ascii() && !key.is_ascii() {
+            strays.1 = key;
+        }
+    }
 }
 
 /// Compares the keys of `scope` in all `sources` with those of the product behind the `proxies`.
@@ -86,7 +124,7 @@ impl Verifier<'_> {
     }
 
     async fn source(&mut self, source: usize, database: u64) -> Result<()> {
-        let to = self.scope.database(database);
+        let (to, server) = (self.scope.database(database), self.origins[source].source.server());
         let (mut cursor, mut suspects) = (Some(b"0".to_vec()), Vec::new());
         let (mut count, mut bytes) = (0, 0);
         let is_sampled = |count, bytes| count >= SAMPLE_KEYS || bytes >= SAMPLE_BYTES;
@@ -94,9 +132,10 @@ impl Verifier<'_> {
             let mut keys;
             (cursor, keys) = self.origins[source].scan(database, &at).await?;
             keys.retain(|key| self.scope.takes(key) && !(self.is_skipped)(to, key));
+            keys.extract_if(.., |key| !server.owns(key)).for_each(|key| self.compared.stray(key));
             while !keys.is_empty() && (self.depth == Depth::Values || !is_sampled(count, bytes)) {
                 let wanted = self.read(source, database, &mut keys).await?;
-                self.compared.keys.fetch_add(wanted.len() as u64, Relaxed);
+                self.compared.add(&wanted, self.depth);
                 count += wanted.len();
                 bytes += wanted.iter().map(|key| key.bytes).sum::<usize>();
                 suspects.extend(self.differing(to, wanted).await?);
@@ -238,8 +277,11 @@ impl Verifier<'_> {
         for origin in &mut self.origins {
             for database in databases {
                 if origin.has(*database) {
-                    let mut is_there = origin.exist(*database, &keys).await?.into_iter();
-                    keys.retain(|_| is_there.next() != Some(true));
+                    let server = origin.source.server();
+                    let mut own = Vec::from_iter(keys.extract_if(.., |key| server.owns(key)));
+                    let mut is_there = origin.exist(*database, &own).await?.into_iter();
+                    own.retain(|_| is_there.next() != Some(true));
+                    keys.extend(own);
                 }
             }
         }

@@ -4,8 +4,8 @@ use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use super::{Collection, Decoder, Element};
 use crate::payload;
-use crate::rdb::Kind;
 use crate::rdb::parts::Parts;
+use crate::rdb::{Damage, Flavour, Kind};
 use crate::rewrite::visit_stream;
 
 /// See the module documentation. It can be compared only within one process.
@@ -19,7 +19,7 @@ pub struct Digest {
     pub contents: u64,
     /// A hash of the times at which fields expire.
     pub field_times: u64,
-    /// The contents are unknown, as those of a module's value. So the hash covers the encoding.
+    /// The contents are unknown, as those of a module's value. So the hash covers its parts.
     pub is_opaque: bool,
 }
 
@@ -108,9 +108,43 @@ impl Digester {
             let visited = visit_stream(self.kind, &self.whole, |part| part.hash(&mut stream));
             visited.map(|()| stream.finish()).or_else(|| vector_set(self.kind, &self.whole))
         };
-        let contents = known.unwrap_or_else(|| hash((self.kind.code, &self.whole)));
+        let contents = known.or_else(|| parts_of(self.kind, &self.whole).ok());
+        let contents = contents.unwrap_or_else(|| hash((self.kind.code, &self.whole)));
         Digest { contents, is_opaque: known.is_none(), ..self.digest }
     }
+}
+
+/// The hash of the parts of a module's value or an array, whether or not they are compressed.
+fn parts_of(kind: Kind, value: &[u8]) -> Result<u64, Damage> {
+    const OTHER: Damage = Damage("a module's value or an array");
+    let (mut parts, mut all) = (Parts::new(value), DefaultHasher::new());
+    // The type of a module, or the length of an array.
+    let first = parts.number()?;
+    match (kind.code, kind.flavour) {
+        (7, _) => loop {
+            match parts.number()? {
+                0 => break,
+                1 | 2 => parts.number()?.hash(&mut all),
+                code @ (3 | 4) => parts.take(4 * (code - 2))?.hash(&mut all),
+                5 => parts.text()?.hash(&mut all),
+                _ => return Err(OTHER),
+            }
+        },
+        (28, Flavour::Redis) => {
+            for _ in 0..parts.number()? {
+                parts.number()?.hash(&mut all);
+            }
+            for _ in 0..first {
+                parts.number()?.hash(&mut all);
+                match parts.number()? {
+                    code @ (1 | 2) => (code, parts.take(8)?).hash(&mut all),
+                    _ => parts.text()?.hash(&mut all),
+                }
+            }
+        }
+        _ => return Err(OTHER),
+    }
+    Ok(hash((kind.code, first, all.finish())))
 }
 
 /// The hash of a vector set's elements, with their attributes and vectors. Loading changes the

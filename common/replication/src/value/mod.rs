@@ -58,7 +58,7 @@ impl Decoder {
             (1 | 10 | 14 | 18, _) => Collection::List,
             (2 | 11 | 20, _) => Collection::Set,
             (3 | 5 | 12 | 17, _) => Collection::Zset,
-            (4 | 13 | 16 | 22, _) | (23..=25 | 29 | 31, Flavour::Redis) => Collection::Hash,
+            (4 | 9 | 13 | 16 | 22, _) | (23..=25 | 29 | 31, Flavour::Redis) => Collection::Hash,
             _ => return None,
         };
         Some(Self { kind, collection, buffer: Vec::new(), at: 0, left: None, earliest: 0 })
@@ -148,6 +148,7 @@ impl Decoder {
                 let count = hash.number()?;
                 return self.packed(hash.texts(2 * count)?, into);
             }
+            (9, _) => return self.packed(ziplist::zipmap(&parts.text()?)?, into),
             (11, _) => return self.packed(ziplist::integers(&parts.text()?)?, into),
             (10..=14, _) => return self.packed(ziplist::elements(&parts.text()?)?, into),
             _ => return self.packed(listpack::elements(&parts.text()?)?, into),

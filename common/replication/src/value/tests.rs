@@ -66,3 +66,27 @@ fn the_order_counts_only_in_lists_and_expired_fields_do_not_count() {
     assert_ne!(of(hash, ["a", "b"], Some(11)), of(hash, ["a", "b"], Some(12)));
     assert_eq!(of(hash, ["a", "b"], Some(10)), Digest::of_empty(hash));
 }
+
+fn digest_of(code: u8, value: &[u8]) -> Digest {
+    let mut digester = Digester::new(Kind { code, flavour: Flavour::Redis }, 0);
+    digester.feed(value);
+    digester.finish()
+}
+
+#[test]
+fn a_zipmap_equals_the_hash_that_a_server_makes_of_it() {
+    let zipmap = b"\x0e\x02\x01a\x01\x02xZZ\x01b\x01\x00y\xff";
+    assert_eq!(digest_of(9, zipmap), digest_of(4, b"\x02\x01b\x01y\x01a\x01x"));
+    assert!(digest_of(9, &zipmap[..10]).is_opaque);
+}
+
+#[test]
+fn compression_does_not_count_in_modules_and_arrays() {
+    // Nine times `a`: as it is, and with LZF.
+    let (plain, packed) = (&b"\x09aaaaaaaaa"[..], &b"\xc3\x04\x09\x00a\xc0\x00"[..]);
+    for (code, head, end) in [(7, &b"\x01\x05"[..], &b"\x00"[..]), (28, b"\x01\x00\x07\x00", b"")] {
+        let of = |text: &[u8]| digest_of(code, &[head, text, end].concat());
+        assert_eq!(of(plain), of(packed));
+        assert_ne!(of(plain), of(b"\x09aaaaaaaab"));
+    }
+}

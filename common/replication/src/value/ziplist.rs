@@ -1,6 +1,7 @@
-//! Ziplists, the compact encoding before Redis 7.0, and sets of integers.
+//! The compact encodings before Redis 7.0: ziplists, zipmaps and sets of integers.
 
 use crate::rdb::Damage;
+use crate::rdb::parts::Parts;
 
 const DAMAGE: Damage = Damage("a ziplist");
 
@@ -49,4 +50,24 @@ pub(super) fn integers(set: &[u8]) -> Result<Vec<Vec<u8>>, Damage> {
 
 fn number(bytes: &[u8]) -> Vec<u8> {
     super::signed(bytes).to_string().into_bytes()
+}
+
+/// The fields and values of a zipmap, in which Redis before 2.6 kept small hashes.
+pub(super) fn zipmap(zipmap: &[u8]) -> Result<Vec<Vec<u8>>, Damage> {
+    // The first byte is the number of fields.
+    let mut parts = Parts::new(zipmap.get(1..).unwrap_or_default());
+    let mut texts = Vec::new();
+    let mut read = || -> Result<(), Damage> {
+        loop {
+            let length = match parts.word()? {
+                [0xff] => return Ok(()),
+                [0xfe] => u32::from_le_bytes(parts.word()?),
+                [length] => length.into(),
+            };
+            let [unused] = if texts.len() % 2 == 1 { parts.word()? } else { [0] };
+            texts.push(parts.take(length.into())?.to_vec());
+            parts.take(unused.into())?;
+        }
+    };
+    read().map_err(|_| Damage("a zipmap")).map(|()| texts)
 }

@@ -6,7 +6,7 @@ use super::stops::Stops;
 use crate::Failure;
 use crate::output::{self, ImportBar};
 use clap::{ArgGroup, Args, ValueEnum};
-use codis_import::{Compared, ImportError, Outcome, Progress, Server, Settings};
+use codis_import::{Char, Compared, ImportError, Outcome, Progress, Server, Settings};
 use codis_member::client::Api;
 use codis_problems::Code;
 use codis_proto::admin::v1 as api;
@@ -66,14 +66,46 @@ pub(crate) struct Scope {
     pub(crate) to_auth_file: Option<PathBuf>,
 }
 
+/// A pool of twemproxy as the source.
+#[derive(Debug, Args)]
+pub(crate) struct Pool {
+    /// The pool in this file of twemproxy; each key is taken from the server that owns it
+    #[arg(long, value_name = "FILE")]
+    twemproxy: Option<PathBuf>,
+
+    /// The name of the pool, if the file has several
+    #[arg(long, value_name = "NAME", requires = "twemproxy")]
+    pool: Option<String>,
+
+    /// twemproxy runs on Linux for ARM, where it hashes bytes above 127 differently
+    #[arg(long, requires = "twemproxy")]
+    arm: bool,
+}
+
+impl Pool {
+    /// Its servers, or else those in `from`. Its clients see its database as number 0.
+    fn or(self, from: Vec<Server>, scope: &mut Scope) -> Result<Vec<Server>, Failure> {
+        let Some(file) = self.twemproxy else { return Ok(from) };
+        let char = if self.arm { Char::Unsigned } else { Char::Signed };
+        let servers = codis_import::pool_servers(&file, self.pool.as_deref(), char)?;
+        let own = servers.iter().find_map(|server| server.database).unwrap_or(0);
+        let to = scope.db.iter().rfind(|(from, _)| [own, 0].contains(from)).map_or(0, |it| it.1);
+        scope.db = vec![(own, to)];
+        Ok(servers)
+    }
+}
+
 /// `codis-admin import`
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("sources").args(["from", "rdb", "aof"]).required(true)))]
+#[command(group(ArgGroup::new("sources").args(["from", "twemproxy", "rdb", "aof"]).required(true)))]
 pub(crate) struct Import {
     /// A source, as redis://[USER:PASSWORD@]HOST:PORT[/DB], or rediss:// for TLS; can be repeated.
     /// For a Redis Cluster, one node is enough
     #[arg(long, value_name = "URL", value_parser = Server::parse)]
     pub(crate) from: Vec<Server>,
+
+    #[command(flatten)]
+    pub(crate) pool: Pool,
 
     /// Copy the content of an RDB file, which may be compressed; - for standard input
     #[arg(long, value_name = "FILE")]
@@ -116,10 +148,14 @@ pub(crate) struct Import {
 
 /// `codis-admin verify`
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("sources").args(["from", "twemproxy"]).required(true)))]
 pub(crate) struct Verify {
     /// A source, as for import; can be repeated
-    #[arg(long, value_name = "URL", value_parser = Server::parse, required = true)]
+    #[arg(long, value_name = "URL", value_parser = Server::parse)]
     pub(crate) from: Vec<Server>,
+
+    #[command(flatten)]
+    pub(crate) pool: Pool,
 
     /// Read the sources' password from this file, for addresses without one. Other users can see
     /// the command line
@@ -165,7 +201,8 @@ impl From<ImportError> for Failure {
 
 impl Session {
     pub(super) async fn import(&mut self, import: Import) -> Result<(), Failure> {
-        let Import { from, rdb, aof, scope, on_conflict, verify, resume, state, .. } = import;
+        let Import { from, rdb, aof, mut scope, on_conflict, verify, resume, state, .. } = import;
+        let from = import.pool.or(from, &mut scope)?;
         self.check_clocks(&scope).await?;
         let settings = Settings {
             proxies: self.proxies(&scope).await?,
@@ -195,7 +232,7 @@ impl Session {
             let work =
                 async { self.show(work, &progress, &stop).await.and_then(|_| lacking(&progress)) };
             recorded(record, (&progress, is_untouched), work).await?;
-            self.output.said("nothing is missing");
+            self.verdict(&progress, "nothing is missing");
             return Ok(());
         }
         let names = Vec::from_iter(from.iter().map(Server::name)).join(", ");
@@ -206,8 +243,13 @@ impl Session {
         let work = codis_import::import(sources, &settings, progress.clone(), stopped);
         let work = async { Self::judge(self.show(work, &progress, &stop).await?, &progress) };
         recorded(record, (&progress, is_untouched), work).await?;
-        self.output.said("nothing is missing: switch your clients now");
+        self.verdict(&progress, "nothing is missing: switch your clients now");
         Ok(())
+    }
+
+    pub(super) fn verdict(&self, progress: &Progress, verdict: &str) {
+        output::comparison(&progress.seen()).inspect(|line| self.output.said(line));
+        self.output.said(verdict);
     }
 
     /// Fails unless the product has all that the sources have.
@@ -285,7 +327,8 @@ impl Session {
     }
 
     pub(super) async fn verify(&mut self, verify: Verify) -> Result<(), Failure> {
-        let Verify { from, from_auth_file, scope } = verify;
+        let Verify { from, pool, from_auth_file, mut scope } = verify;
+        let from = pool.or(from, &mut scope)?;
         let proxies = self.proxies(&scope).await?;
         let keys = which(&scope)?;
         let sources = found(from, from_auth_file.as_deref(), &scope).await?;
@@ -318,6 +361,7 @@ impl Session {
             0 => {}
             more => self.output.said(&format!("... and {more} more")),
         }
+        compared.strays().inspect(|note| self.output.said(note));
         self.output.said(&words());
         match differences.count {
             0 => Ok(()),

@@ -3,7 +3,7 @@
 use super::tables::bytes;
 use super::{Output, progress_bar};
 use codis_conventions::text::count;
-use codis_import::{Phase, Progress, Seen, SourceProgress};
+use codis_import::{Depth, Phase, Progress, Seen, SourceProgress};
 use indicatif::ProgressBar;
 use std::time::{Duration, Instant};
 
@@ -70,6 +70,17 @@ impl ImportBar {
             false => output.json_line(&seen),
         }
     }
+}
+
+/// What the verdict of an import rests on.
+pub(crate) fn comparison(seen: &Seen) -> Option<String> {
+    let values = count(seen.compared_values, "value");
+    let sample = format!("a sample of {values}. --verify compares all values");
+    Some(match seen.comparison? {
+        Depth::Sample => format!("compared: {sample}"),
+        Depth::Keys => format!("compared: whether each key exists, and {sample}"),
+        Depth::Values => format!("compared: all that the source shows, {values} with their expiry"),
+    })
 }
 
 fn copied(seen: &Seen) -> String {

@@ -31,7 +31,7 @@ use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 
 pub(crate) use cross_slot::{parted, suggestions};
-pub(crate) use import::ImportBar;
+pub(crate) use import::{ImportBar, comparison};
 pub(crate) use losses::losses;
 pub(crate) use memory::memory;
 pub(crate) use moves::{moves, plan, unsafe_move};

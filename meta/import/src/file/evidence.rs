@@ -15,7 +15,6 @@ use crate::{Result, Shared};
 use codis_replication::payload;
 use codis_replication::rdb::{Event, Key};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::Ordering::Relaxed;
 
 /// Fields that expire within this time do not count in a sample, which is compared at the end.
 const SAMPLE_WITHIN_MS: u64 = 7 * 24 * 3_600_000;
@@ -181,7 +180,7 @@ impl<'a> Comparison<'a> {
     async fn flush(&mut self) -> Result<()> {
         self.size = (0, 0);
         for (database, mut keys) in std::mem::take(&mut self.batches) {
-            self.shared.progress.compared.keys.fetch_add(keys.len() as u64, Relaxed);
+            self.shared.progress.compared.add(&keys, self.depth);
             if self.depth == Depth::Keys || self.allows_missing {
                 let names: Vec<&[u8]> = keys.iter().map(|key| &key.name[..]).collect();
                 let mut is_there = exist(&mut self.lane, database, &names).await?.into_iter();

@@ -3,6 +3,7 @@
 
 mod completeness;
 mod sources;
+mod twemproxy;
 
 use codis_import::{
     Compared, ImportError, OnConflict, Outcome, Phase, Progress, Scope, Server, Settings, verify,
