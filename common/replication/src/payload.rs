@@ -79,6 +79,12 @@ pub fn version(payload: &[u8]) -> Option<u16> {
     Some(u16::from_le_bytes(*payload.last_chunk::<FOOTER_BYTES>()?.first_chunk()?))
 }
 
+/// Whether this error of `RESTORE` says that the server cannot read the payload.
+#[must_use]
+pub fn is_unreadable(error: &str) -> bool {
+    error.contains("DUMP payload version") || error.contains("Bad data format")
+}
+
 /// Splits a payload from `DUMP` into type and value. `None` if it is too short to be a payload.
 #[must_use]
 pub fn open(payload: &[u8]) -> Option<(Kind, &[u8])> {

@@ -106,7 +106,7 @@ enum Fate {
 fn fate(error: &str) -> Fate {
     if error.starts_with("BUSYKEY") {
         Fate::Conflict
-    } else if error.contains("DUMP payload version") || error.contains("Bad data format") {
+    } else if payload::is_unreadable(error) {
         Fate::Encoding
     } else if ErrorClass::of(error).is_some()
         || Condition::of(error).is_some_and(Condition::is_temporary)

@@ -617,10 +617,11 @@ table! { (Severity, Effect, Remedy);
     NewServerLacksDatabases { server, count, needed } Note None None
         "{server} has {count} databases, but needs {needed} like the other servers: raise its `databases`"
         "{server} 有 {count} 个数据库，但需要与其他服务器一样的 {needed} 个：请调高其 `databases`";
-    TargetTooOld { source, version, target, older } Note None None
-        "keys cannot move from {source} ({version}) to {target} ({older}), which cannot read them: use the same \
-         release or a newer one"
-        "键无法从 {source}（{version}）迁移到 {target}（{older}），后者无法读取：请使用相同或更新的版本";
+    TargetTooOld { source, version, target, older, kind } Note None None
+        "keys cannot move from {source} ({version}) to {target} ({older}), which lacks the type {kind}: delete such \
+         keys, or use the same release or a newer one"
+        "键无法从 {source}（{version}）迁移到 {target}（{older}），后者不支持 {kind} 类型：\
+         请删除这类键，或使用相同或更新的版本";
     GroupsShareHost { groups } Note None None
         "servers of group {groups} share a host. A server on another host could replace one"
         "组 {groups} 的服务器位于同一主机。可用其他主机上的服务器替换其中之一";

@@ -363,6 +363,9 @@ table! { ();
         "{server} cannot read what {source} writes ({error}), because it is an older release: move keys to servers \
          of the same release or a newer one"
         "{server} 版本较旧，无法读取 {source} 写出的数据（{error}）：请将键迁往相同或更新版本的服务器";
+    ValueUnsupported { server, key, kind }
+        "the release of {server} cannot hold the {kind} {key}: delete that key, or cancel the move"
+        "{server} 的版本无法保存 {kind} 类型的键 {key}：请删除该键，或取消迁移";
     KeyRefused { server, key, error }
         "{server} does not take the key {key}: {error}" "{server} 不接受键 {key}：{error}";
     NoPort { server } "{server} has no port, which MIGRATE needs" "{server} 没有 MIGRATE 所需的端口";

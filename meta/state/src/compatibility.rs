@@ -173,8 +173,8 @@ rows! {
     /// Whether a move needs consent to evict keys, and a target that can read them.
     checks_moves_strictly: bool = false, since V6 true,
         "a move whose target has to evict keys unexpectedly, or cannot read them"
-        "the target evicts keys; a move to an older release is accepted, and waits"
-        "the move waits for `operation allow-eviction`; one to an older release is refused";
+        "the target evicts keys; a move of a type that it lacks is accepted, and waits"
+        "the move waits for `operation allow-eviction`; one of a type that it lacks is refused";
     /// Whether a replica beyond its `maxmemory` is a warning, and is promoted only with consent.
     guards_small_replicas: bool = false, since V6 true,
         "a replica with more data than its `maxmemory`, if its master has a higher limit"

@@ -105,6 +105,13 @@ pub const VALKEY_VERSION_MIN: u16 = 80;
 /// The last version that Valkey shares with Redis.
 pub const SHARED_VERSION_MAX: u16 = 11;
 
+/// Whether a server that writes the version `own` reads `other`.
+#[must_use]
+pub fn reads(own: u16, other: u16) -> bool {
+    let is_only_of_redis = other > SHARED_VERSION_MAX && other < VALKEY_VERSION_MIN;
+    other <= own && !(own >= VALKEY_VERSION_MIN && is_only_of_redis)
+}
+
 /// The first two numbers of a server's version: major and minor.
 pub type Release = (u32, u32);
 

@@ -24,7 +24,7 @@ mod tests;
 
 pub use error::RdbError;
 pub use kind::{
-    Flavour, Kind, ModuleName, Release, SHARED_VERSION_MAX, VALKEY_VERSION_MIN, Vendor,
+    Flavour, Kind, ModuleName, Release, SHARED_VERSION_MAX, VALKEY_VERSION_MIN, Vendor, reads,
 };
 pub use writer::RdbWriter;
 

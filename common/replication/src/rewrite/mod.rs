@@ -7,9 +7,11 @@
 
 mod split;
 
+use crate::payload;
 use crate::rdb::parts::{Parts, write_number, write_text};
-use crate::rdb::{Damage, Flavour, Kind};
+use crate::rdb::{Damage, Flavour, Kind, reads};
 use crate::value::{Element, elements};
+use std::borrow::Cow;
 use std::ops::Range;
 
 pub use split::SplitStream;
@@ -25,7 +27,11 @@ const NEVER: u64 = u64::MAX;
 #[must_use]
 pub fn older(from: Flavour, kind: Kind, value: &[u8]) -> Option<(Kind, Vec<u8>)> {
     let redis = |code| Kind { code, flavour: Flavour::Redis };
+    let lasts =
+        || elements(kind, value).is_some_and(|all| all.iter().all(|it| it.expires_at_ms.is_none()));
     let to = match (kind.code, kind.flavour) {
+        // A hash keeps its encoding when the last time to live of its fields is gone.
+        (22..=25, _) if kind.has_field_times() && lasts() => redis(4),
         (16, _) | (29 | 31, Flavour::Redis) => redis(4),
         (17, _) => redis(5),
         (18, _) => redis(1),
@@ -45,6 +51,19 @@ pub fn older(from: Flavour, kind: Kind, value: &[u8]) -> Option<(Kind, Vec<u8>)>
         _ => encode(to.code, &elements(kind, value)?),
     };
     Some((to, written?))
+}
+
+/// Converts a payload of `DUMP` for a server whose own version of RDB is `format`. `None` if no
+/// encoding of that server can represent all of it.
+#[must_use]
+pub fn readable(format: u16, dump: &[u8]) -> Option<Vec<u8>> {
+    let (mut kind, value) = payload::open(dump)?;
+    let (from, mut value) = (kind.flavour, Cow::Borrowed(value));
+    while !reads(format, kind.payload_version()) {
+        let (to, converted) = older(from, kind, &value)?;
+        (kind, value) = (to, converted.into());
+    }
+    Some(payload::seal(kind, &value))
 }
 
 /// Changes the times at which the fields of a hash expire. `None` if the value has no such fields,

@@ -125,6 +125,10 @@ impl Operations for FakeServers {
         Ok(None)
     }
 
+    async fn lacking_type(&self, _: &str, _: &str) -> OperationResult<Option<String>> {
+        Ok(None)
+    }
+
     async fn sample(&self, addr: &str) -> OperationResult<Vec<KeySample>> {
         let samples = self.samples.lock();
         samples.get(addr).cloned().ok_or_else(|| silent(addr))

@@ -214,6 +214,11 @@ impl Operations for Reconciler {
         found.map_err(|why| OperationError::NotScanned("list the indexes", addr.into(), why))
     }
 
+    async fn lacking_type(&self, source: &str, target: &str) -> Result<Option<String>> {
+        let Context { dialer, servers, .. } = &*self.context;
+        Ok(moves::formats::lacking_type(dialer, [source, target], &servers.password).await?)
+    }
+
     async fn sample(&self, addr: &str) -> Result<Vec<KeySample>> {
         let sampled =
             moves::sample(&self.context.dialer, addr, &self.context.servers.password).await;

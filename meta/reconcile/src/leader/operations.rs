@@ -126,6 +126,9 @@ pub trait Operations: Send + Sync + 'static {
     /// Why a whole database cannot leave a master; `None` if it has no search index there.
     async fn index_of(&self, addr: &str, database: u32) -> Result<Option<Reason>>;
 
+    /// A type of some keys of one master that another one cannot hold, by a sample.
+    async fn lacking_type(&self, source: &str, target: &str) -> Result<Option<String>>;
+
     /// Reads a representative sample of the keys in each database of a master.
     async fn sample(&self, addr: &str) -> Result<Vec<KeySample>>;
 

@@ -21,6 +21,7 @@ use pb::slot_action::Phase;
 use super::copy::time_to_live;
 use super::evidence::receipt;
 use super::exclusion::Moment;
+use super::formats::Converter;
 use super::keys::Named;
 use super::link::Link;
 use super::names::shown;
@@ -297,6 +298,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 sent.push((held, checksum));
             }
         }
+        Converter::between(old, new).await?.apply(new, &mut restores)?;
         let (replies, mut result) = (new.ask(restores, STEP_MAX).await?, Ok(()));
         for ((held, checksum), reply) in sent.into_iter().zip(replies) {
             match reply {

@@ -29,6 +29,7 @@ mod files;
 mod filling;
 mod follow;
 mod foreign_counts;
+pub(crate) mod formats;
 pub(crate) mod functions;
 mod handover;
 pub(crate) mod indexes;

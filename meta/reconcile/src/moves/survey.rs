@@ -179,7 +179,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         Err(Trouble::Unfit(found.obstacle.map_or_else(awaits, Reason::from)))
     }
 
-    /// Ensures that the target can read the source's data.
+    /// Ensures that the target is fit for the source's data.
     pub(super) async fn compare(&self, plan: &Plan, target: &GroupMaster) -> Result<(), Trouble> {
         if plan.fence > 0 {
             let marks = Marks { fence: plan.fence, order: 0 };
@@ -188,7 +188,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let mut source = self.open(&plan.source).await?;
         let mut link = self.open(target).await?;
         source.refuse_same_server(&mut link).await?;
-        if source.release != link.release {
+        if source.release != link.release && self.hosts.is_v1 {
             Self::try_dump(&mut source, &mut link).await?;
         }
         self.bring_functions(&mut source, &mut link, target.group).await
@@ -287,8 +287,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         Ok((inside, rules.await?.ok_or(Trouble::Stale)?))
     }
 
-    /// Makes the target read a value that the source has written: older releases cannot read the
-    /// format of newer ones.
+    /// Makes the target read a value that the source has written: MIGRATE converts nothing.
     async fn try_dump(
         source: &mut Link<N::Connection>,
         target: &mut Link<N::Connection>,

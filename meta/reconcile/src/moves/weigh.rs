@@ -26,10 +26,10 @@ const SIZES: &str = concat!(
 const SCRIPT_KEYS: usize = 100;
 
 /// How long a server may take to measure a page of keys.
-const MEASURE_MAX: Duration = Duration::from_secs(5);
+pub(super) const MEASURE_MAX: Duration = Duration::from_secs(5);
 
 /// The number of keys that are sampled per database.
-const SAMPLE_KEYS: usize = 5000;
+pub(super) const SAMPLE_KEYS: usize = 5000;
 
 /// The size of a slot on its master.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

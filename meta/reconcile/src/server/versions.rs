@@ -12,7 +12,7 @@
 //! in `common/replication/src/rdb/kind.rs`.
 
 use codis_conventions::info::Info;
-use codis_replication::rdb::{Release, SHARED_VERSION_MAX, VALKEY_VERSION_MIN, Vendor};
+use codis_replication::rdb::{Release, SHARED_VERSION_MAX, Vendor, reads};
 
 use codis_problems::{Problem, Reason, problem, reason};
 
@@ -94,14 +94,15 @@ impl Program {
         if adapts && replica.format() < self.format() { SHARED_VERSION_MAX } else { self.format() }
     }
 
-    fn reads(self, format: u16) -> bool {
-        let of_redis = format > SHARED_VERSION_MAX && format < VALKEY_VERSION_MIN;
-        format <= self.format() && !(*self.kind == Vendor::VALKEY && of_redis)
-    }
-
     fn name(self) -> String {
         format!("{} {}.{}", self.kind.name, self.release.0, self.release.1)
     }
+}
+
+/// The RDB version that the table has for a vendor's release.
+pub(crate) fn listed_format(vendor: &str, version: &str) -> Option<u16> {
+    let kind = Vendor::ALL.into_iter().find(|it| it.name == vendor)?;
+    Some(Program { kind, release: release(version)?, dumps: None }.format())
 }
 
 /// Whether a server can read the snapshots of another one. True if a version is not reported.
@@ -110,7 +111,7 @@ pub fn can_follow(replica: &Observation, master: &Observation) -> bool {
     can_read(replica, master, Program::writes_for)
 }
 
-/// Whether keys can move from `source` to `target`. True if a version is not reported.
+/// Whether `target` reads the values of `source` as they are. True if a version is not reported.
 #[must_use]
 pub fn can_restore(target: &Observation, source: &Observation) -> bool {
     can_read(target, source, |source, _| source.format())
@@ -126,7 +127,7 @@ fn can_read(
         return true;
     };
     let is_as_new = reader.kind == writer.kind && reader.release >= writer.release;
-    is_as_new || reader.reads(format(writer, reader))
+    is_as_new || reads(reader.format(), format(writer, reader))
 }
 
 /// Why the server at `address` cannot replicate from its master. `None` if it can, or does not

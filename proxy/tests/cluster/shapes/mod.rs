@@ -7,6 +7,7 @@ mod health;
 mod losses;
 mod machines;
 mod maintenance;
+mod moving;
 mod operations;
 mod restores;
 mod risks;

@@ -203,6 +203,7 @@ async fn plan_once(
         plan = api::ShapePlan { refused, ..plan }.with_notes(notes).with_notes(risks);
         plan.survival = surroundings.survival_after(&after, &seen);
         plan.obstacles.extend(refused_setting(serving, &goal).await);
+        plan.obstacles.extend(Moves::between(&data, &after).lacking_type(serving, seen).await);
         check_memory(serving, (&data, &after), &goal, &mut plan).await;
         plan.change.take_if(|_| !plan.obstacles.is_empty());
     }

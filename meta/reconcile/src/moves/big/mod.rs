@@ -59,6 +59,8 @@ pub(super) struct Means {
     /// A large command would fill the target's replication buffer.
     pub(super) has_replicas: bool,
     pub(super) is_same_release: bool,
+    /// The target cannot read the format of the source, and may lack its newer commands.
+    pub(super) is_converted: bool,
     /// What the copy gets when it is complete.
     pub(super) usage: Option<Usage>,
 }
@@ -82,6 +84,7 @@ impl Mirror {
         let content = match kind {
             b"stream" => Content::Stream(Stream::new(
                 means.is_exact && means.has_replicas && means.is_same_release,
+                means.is_converted,
             )),
             _ if !means.is_exact => return None,
             b"hash" => elements(Kind::Hash),

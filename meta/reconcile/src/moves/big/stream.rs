@@ -24,6 +24,7 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     in_parts: bool,
+    is_converted: bool,
     is_read: bool,
     /// The entries that the target does not have yet.
     rest: Option<SplitStream>,
@@ -35,9 +36,19 @@ fn size(command: &Request) -> usize {
     command.iter().map(Vec::len).sum()
 }
 
+/// Whether every server knows a command and its options.
+fn is_common(command: &Request) -> bool {
+    const NAMES: [&str; 7] = ["XADD", "XDEL", "XTRIM", "XACK", "XCLAIM", "XGROUP", "XSETID"];
+    const NEWER: [&str; 5] = ["KEEPREF", "DELREF", "ACKED", "IDMP", "IDMPAUTO"];
+    let is_any = |word: &Vec<u8>, all: &[&str]| {
+        all.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
+    };
+    is_any(&command[0], &NAMES) && !command.iter().any(|word| is_any(word, &NEWER))
+}
+
 impl Stream {
-    pub(super) fn new(in_parts: bool) -> Self {
-        Self { in_parts, ..Self::default() }
+    pub(super) fn new(in_parts: bool, is_converted: bool) -> Self {
+        Self { in_parts, is_converted, ..Self::default() }
     }
 
     pub(super) fn is_equal(&self) -> bool {
@@ -55,6 +66,9 @@ impl Stream {
         }
         for words in Replayed::of(command.args().collect()).commands() {
             let request: Request = words.into_iter().map(<[u8]>::to_vec).collect();
+            if self.is_converted && !is_common(&request) {
+                return Noted::Lost;
+            }
             self.bytes += size(&request);
             self.commands.push_back((command.offset, request));
         }

@@ -3,6 +3,7 @@
 use super::super::usage::Usage;
 use crate::redis::resp::{self, Reader};
 use codis_client::{Request, Value};
+use codis_replication::payload::is_unreadable;
 
 /// How many strings one MSETNX creates. Valkey prefetches the memory for this many keys at once
 /// (`prefetch-batch-max-size`), and further ones cost it a cache miss each.
@@ -97,15 +98,15 @@ impl Batch {
         (&self.requests.bytes, self.requests.starts.len() + self.others)
     }
 
-    /// Reads the answers. Returns the keys that already existed, or the first error with the key
-    /// that it concerns.
+    /// Reads the answers. Returns the keys that already existed or must be converted, or the first
+    /// error with the key that it concerns.
     pub(super) fn read(&self, answers: &[Value]) -> Result<Vec<Vec<u8>>, (Vec<u8>, String)> {
         let mut there = Vec::new();
         for (start, answer) in self.requests.starts.iter().zip(answers) {
             match answer {
                 // MSETNX creates all keys or none.
                 Value::Integer(0) => there.extend(self.keys_of(*start)),
-                Value::Error(why) if why.starts_with("BUSYKEY") => {
+                Value::Error(why) if why.starts_with("BUSYKEY") || is_unreadable(why) => {
                     there.extend(self.keys_of(*start));
                 }
                 Value::Error(why) => {

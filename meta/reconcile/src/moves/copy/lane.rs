@@ -9,6 +9,7 @@ use codis_problems::reason;
 use super::super::board::Board;
 use super::super::files::File;
 use super::super::foreign_counts::{ForeignCounts, KEEP_EVERY};
+use super::super::formats::Converter;
 use super::super::keys::Named;
 use super::super::link::{CALL_MAX, Link};
 use super::super::memory::Memory;
@@ -55,6 +56,7 @@ pub(super) struct Lane<'p, C> {
     pub(super) is_saved: bool,
     pub(super) window: Window,
     pub(super) skew: Skew,
+    pub(super) converter: Converter,
     /// Keys from a snapshot, to send next.
     pub(super) batches: Vec<Batch>,
     /// The batches whose answers have not been read, oldest first, each with when it was sent. All
@@ -98,6 +100,7 @@ impl<'p, C: Connection> Lane<'p, C> {
             is_saved: false,
             window: Window::default(),
             skew: Skew::default(),
+            converter: Converter::default(),
             batches: Vec::new(),
             sent: VecDeque::new(),
             ahead: 1,
@@ -263,7 +266,8 @@ impl<'p, C: Connection> Lane<'p, C> {
     /// Sends the pending writes.
     async fn write(&mut self, now: Duration, there: &mut Vec<Named>) -> Result<(), Trouble> {
         self.window.add(self.pending_bytes());
-        let writes = std::mem::take(&mut self.writes);
+        let mut writes = std::mem::take(&mut self.writes);
+        self.converter.apply(&self.link, &mut writes)?;
         // The count is updated before the first key arrives, on the assumption that every write
         // succeeds.
         let expected = |write: &Request| match &write[0][..] {

@@ -318,6 +318,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 field_ttl: source.field_ttl,
                 has_replicas: lane.place.has_replicas,
                 is_same_release: self.source.release == lane.link.release,
+                is_converted: lane.converter.is_needed(),
                 usage: Usage::read(self.ranks, usage)
                     .filter(|_| is_ranked && one.size <= USAGE_BYTES_MAX),
             };

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 
 use super::super::files::File;
 use super::super::foreign_counts::ForeignCounts;
+use super::super::formats::Converter;
 use super::super::link::visit_replica;
 use super::super::memory::Memory;
 use super::super::plan::{GroupMaster, replica_records};
@@ -30,6 +31,7 @@ impl<'p, M: Member, S: Servers, N: Net> Copying<'p, '_, M, S, N> {
                 Ok(mut lane) => {
                     lane.skew =
                         Skew::measure(self.mover.net, &mut self.source, &mut lane.link).await?;
+                    lane.converter = Converter::between(&mut self.source, &mut lane.link).await?;
                     self.lanes.insert(group, lane);
                 }
                 Err(trouble @ (Trouble::Lost(_) | Trouble::Stale)) => return Err(trouble),

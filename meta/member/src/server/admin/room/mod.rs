@@ -57,8 +57,6 @@ pub(in crate::server) struct Moves {
     must_fit_replicas: bool,
     /// See [`Compatibility::checks_moves_strictly`].
     is_strict: bool,
-    /// The sources and targets of the slots that begin to move.
-    routes: BTreeSet<(u32, u32)>,
 }
 
 /// What the servers have answered, or why they have not.
@@ -74,16 +72,6 @@ pub(in crate::server) struct Answers {
 /// The rules after all changes that are queued.
 fn last_rules(data: &pb::State) -> &[pb::PlacementRule] {
     data.placement.as_ref().map_or(&[], |it| it.change.as_ref().map_or(&it.rules, |it| &it.rules))
-}
-
-/// Why keys could never move from one master to another. Each comes with its address.
-pub(in crate::server) fn unreadable(
-    (source, newer): (&String, &Observation),
-    (target, older): (&String, &Observation),
-) -> Option<Problem> {
-    let [version, older_version] = [newer, older].map(|it| it.version().unwrap_or_default());
-    (!can_restore(older, newer))
-        .then(|| problem!(TargetTooOld { source, version, target, older: older_version }))
 }
 
 impl Moves {
@@ -141,7 +129,7 @@ impl Moves {
         }
         let must_fit_replicas = Compatibility::of(before).plans_by_maxmemory();
         let is_strict = Compatibility::of(before).checks_moves_strictly();
-        Self { targets, masters, holders, empty, rules, must_fit_replicas, is_strict, routes }
+        Self { targets, masters, holders, empty, rules, must_fit_replicas, is_strict }
     }
 
     /// The keys that go to other groups if these rules take effect, with the slots on the groups
@@ -188,17 +176,43 @@ impl Moves {
         self.judge(&self.with_weights(serving, answers).await)
     }
 
+    /// Why keys could never reach their target. A server that does not answer is no reason.
+    pub(super) async fn lacking_type<'a>(
+        &self,
+        serving: &Serving,
+        facts: impl Fn(&str) -> Option<&'a Observation>,
+    ) -> Option<Problem> {
+        let master = |id: &u32| self.masters.get(id).and_then(|at| Some((at, facts(at)?)));
+        // Targets of one release lack the same types.
+        let mut asked = BTreeSet::new();
+        for (to, Target { coming, .. }) in &self.targets {
+            for from in coming.keys() {
+                let Some(((source, newer), (target, older))) = master(from).zip(master(to)) else {
+                    continue;
+                };
+                let is_converted = !can_restore(older, newer);
+                let [version, older] = [newer, older].map(|it| it.version().unwrap_or_default());
+                if is_converted
+                    && asked.insert((source, older))
+                    && let Ok(Some(kind)) = serving.servers.lacking_type(source, target).await
+                {
+                    return Some(problem!(TargetTooOld { source, version, target, older, kind }));
+                }
+            }
+        }
+        None
+    }
+
     /// The groups that must not evict keys. Nothing is measured if each could take all data of its
     /// sources.
     ///
     /// # Errors
-    /// The keys cannot fit, or a target cannot read them.
+    /// The keys cannot fit, or a target lacks their type.
     pub(super) async fn check(&self, serving: &Serving) -> Result<Vec<u32>, Box<Problem>> {
         let poll = serving.servers.polled();
-        let master =
-            |id: &u32| poll.get_key_value(self.masters.get(id)?).map(|(at, it)| (at, &it.last));
-        let mut routes = self.routes.iter().filter(|_| self.is_strict);
-        if let Some(problem) = routes.find_map(|(from, to)| unreadable(master(from)?, master(to)?))
+        let facts = |address: &str| poll.get(address).map(|it| &it.last);
+        if self.is_strict
+            && let Some(problem) = self.lacking_type(serving, facts).await
         {
             return Err(problem.into());
         }

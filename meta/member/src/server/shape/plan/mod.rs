@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::plan_shape_request::Mode;
 use codis_conventions::text::count;
-use codis_problems::{Notes as _, Phrase, Problem, english, phrase, problem};
+use codis_problems::{Notes as _, Phrase, english, phrase, problem};
 use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Machines, Observation, Polled};
@@ -22,7 +22,6 @@ use super::layout::{Candidate, Seats};
 use super::wanted::Wanted;
 use super::world::{Condition, Looks};
 use crate::server::admin::plan::reshape;
-use crate::server::admin::room;
 use crate::server::survival;
 
 /// A plan, and the groups, slots and settings that the product has at its end. Slots that would
@@ -315,22 +314,10 @@ impl<'a> Planner<'a> {
         if !moves.is_empty() {
             self.step(phrase!(StepMove { count: moves.len() }));
         }
-        let routes: BTreeSet<_> = moves.iter().map(|one| (one.from, one.to)).collect();
-        let unreadable = routes.into_iter().find_map(|route| self.unreadable(after, route));
-        self.plan.obstacles.extend(unreadable);
         for one in moves {
             after.slots[one.slot as usize].action =
                 Some(pb::SlotAction { target: one.to, ..Default::default() });
         }
-    }
-
-    /// Why keys could never move from one group to another.
-    fn unreadable(&self, after: &pb::State, (from, to): (u32, u32)) -> Option<Problem> {
-        let master = |id| {
-            let address = &after.groups.get(&id)?.servers.first()?.address;
-            Some((address, self.candidate(address).facts?))
-        };
-        room::unreadable(master(from)?, master(to)?)
     }
 
     /// Plans that servers without a seat leave their groups.
