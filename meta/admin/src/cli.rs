@@ -1,10 +1,10 @@
 //! The command line. Each group of commands is defined beside its implementation, in `commands`.
 
 use crate::commands::{
-    Apply, BackupCommand, ConfigCommand, Create, GroupCommand, HelmCommand, Import, KeysCommand,
-    LossCommand, MaintenanceCommand, MetaCommand, OperationCommand, PlacementCommand, ProxyCommand,
-    RiskCommand, Scale, SentinelCommand, SlotsCommand, SpareCommand, StandbyCommand, UserCommand,
-    Verify,
+    Apply, BackupCommand, ConfigCommand, CopyOut, Create, GroupCommand, HelmCommand, Import,
+    KeysCommand, LossCommand, MaintenanceCommand, MetaCommand, OperationCommand, PlacementCommand,
+    ProxyCommand, RiskCommand, Scale, SentinelCommand, SlotsCommand, SpareCommand, StandbyCommand,
+    UserCommand, Verify,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -208,6 +208,12 @@ pub(crate) enum Command {
     /// Compare the data of another Redis or a Redis Cluster with this product, key by key
     #[command(after_help = "Example:\n  codis-admin verify --from redis://10.0.0.1:6379")]
     Verify(Verify),
+    /// Copy the data of this product to another Redis or a Redis Cluster, while clients keep
+    /// writing here
+    #[command(after_help = "Examples:
+  codis-admin copy-out --to redis://10.0.0.1:6379            # runs until Ctrl-C
+  codis-admin copy-out --to redis://10.0.0.1:6379 --exact    # back to the server of an import")]
+    CopyOut(Box<CopyOut>),
     /// What the pods of the Helm chart run
     #[command(subcommand, hide = true, after_help = "Example:\n  codis-admin helm ready")]
     Helm(HelmCommand),

@@ -51,6 +51,7 @@ pub(crate) struct Applier {
     only: Option<u64>,
     /// The only keys that are copied.
     pub(crate) share: Option<Share>,
+    pub(crate) is_of_product: bool,
     /// The number of its source.
     pub(crate) source: usize,
     rivals: Rivals,
@@ -91,6 +92,7 @@ impl Applier {
             database: 0,
             only,
             share: None,
+            is_of_product: false,
             source: 0,
             rivals: Rivals::default(),
             batches: BTreeMap::new(),
@@ -141,6 +143,8 @@ impl Applier {
         let meaning = self.commands.read(command, self.database);
         match meaning {
             Meaning::Nothing => return Ok(()),
+            // A product loads scripts with its checks.
+            Meaning::FanOut if self.is_of_product && command.is("SCRIPT") => return Ok(()),
             Meaning::Select(database) => {
                 self.database = database;
                 return Ok(());

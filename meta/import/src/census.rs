@@ -63,20 +63,26 @@ impl Census {
             is_known = is_known
                 && census.add(&lane.call(0, &[b"INFO", &master]).await?.into_text()).is_some();
         }
+        let mut parts = lane.parts().await?;
         if !is_known {
-            // The target is a single server, or the user may not ask the servers behind a proxy.
+            // The target is no product, or the user may not ask the servers behind a proxy.
             census = Self::default();
-            if census.add(&lane.call(0, &[b"INFO"]).await?.into_text()).is_none() {
-                return Ok(None);
+            for part in &mut parts {
+                if census.add(&part.call(0, &[b"INFO"]).await?.into_text()).is_none() {
+                    return Ok(None);
+                }
             }
         }
         for (database, count) in &mut census.counts {
             // A proxy does not count reserved keys and the copies of a move.
-            match lane.call(*database, &[b"DBSIZE"]).await.map(|size| size.integer()) {
-                Ok(Some(size)) => count.keys = size.unsigned_abs(),
-                Ok(None) => return Ok(None),
-                Err(ImportError::Database { .. }) => *count = Count::default(),
-                Err(error) => return Err(error),
+            count.keys = 0;
+            for part in &mut parts {
+                match part.call(*database, &[b"DBSIZE"]).await.map(|size| size.integer()) {
+                    Ok(Some(size)) => count.keys += size.unsigned_abs(),
+                    Ok(None) => return Ok(None),
+                    Err(ImportError::Database { .. }) => *count = Count::default(),
+                    Err(error) => return Err(error),
+                }
             }
         }
         Ok(Some(census))

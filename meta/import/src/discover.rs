@@ -1,10 +1,11 @@
 //! Finds all masters of a Redis Cluster from one of its nodes.
 
+use crate::cluster::Cluster;
 use crate::origin::Origin;
 use crate::server::Server;
 use crate::wire;
 use crate::{ImportError, Result};
-use codis_client::Value;
+use codis_conventions::info::Info;
 use codis_service::tls;
 use std::io;
 
@@ -40,13 +41,27 @@ pub async fn discover(named: Vec<Server>) -> Result<Vec<Server>> {
     Ok(found)
 }
 
-/// Checks that at least one proxy of the target accepts connections, because a running import would
-/// retry for a minute.
+/// The servers to write to: the named ones, or the masters of a Redis Cluster. Checks that one
+/// accepts connections, because a running import would retry for a minute.
 ///
 /// # Errors
 /// No proxy accepts a connection. The error is that of the last proxy tried.
-pub async fn check_target(proxies: &[Server]) -> Result<()> {
-    first_proxy(proxies).await.map(drop)
+pub async fn discover_target(proxies: Vec<Server>) -> Result<Vec<Server>> {
+    let first = first_proxy(&proxies).await?;
+    let masters = async {
+        let mut socket = wire::connect(first).await?;
+        let process = Info::parse(&wire::call(&mut socket, &[b"INFO"]).await?.into_text()).process;
+        if process.is_cluster != Some(true) || process.codis_version.is_some() {
+            return Ok(None);
+        }
+        let slots = wire::good(wire::call(&mut socket, &[b"CLUSTER", b"SLOTS"]).await?)?;
+        Cluster::new(slots, &Server { is_node: true, ..first.clone() }).map(|it| Some(it.masters))
+    };
+    let failed = |error: io::Error| ImportError::Proxy {
+        address: first.address.clone(),
+        why: error.to_string(),
+    };
+    Ok(masters.await.map_err(failed)?.unwrap_or(proxies))
 }
 
 /// The first proxy that accepts a connection.
@@ -93,49 +108,6 @@ async fn greet(server: &Server) -> io::Result<()> {
 }
 
 async fn masters(server: &Server, origin: &mut Origin) -> Result<Vec<Server>> {
-    let slots = origin.call(&[b"CLUSTER", b"SLOTS"]).await?.into_list();
-    let masters: Vec<Server> =
-        slots.into_iter().filter_map(|range| master(range, server)).collect();
-    if masters.is_empty() {
-        let why = "it is a node of a Redis Cluster that has no slots".into();
-        return Err(ImportError::Source { address: server.address.clone(), why });
-    }
-    Ok(masters)
-}
-
-/// The master of a range of slots, which is its first node. An empty host means the host of the
-/// node that was asked.
-fn master(range: Value, asked: &Server) -> Option<Server> {
-    let mut node = range.into_list().into_iter().nth(2)?.into_list().into_iter();
-    let host = node.next().and_then(Value::into_bytes).unwrap_or_default();
-    let host = String::from_utf8(host).ok()?;
-    let port = node.next()?.integer()?;
-    let own = || asked.address.rsplit_once(':').map_or("", |(host, _)| host).to_owned();
-    let host = match host.as_str() {
-        "" | "?" => own(),
-        host if host.contains(':') => format!("[{host}]"),
-        host => host.to_owned(),
-    };
-    Some(Server { address: format!("{host}:{port}"), ..asked.clone() })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_master_is_found_at_the_address_that_its_cluster_reports() {
-        let node = |host: &str| {
-            let host = Value::Bytes(host.into());
-            let node = Value::Array(vec![host, Value::Integer(7001), Value::Bytes("id".into())]);
-            Value::Array(vec![Value::Integer(0), Value::Integer(5), node])
-        };
-        let asked = Server::parse("redis://:secret@10.0.0.1:7000").expect("good");
-        for (host, address) in
-            [("10.0.0.2", "10.0.0.2:7001"), ("", "10.0.0.1:7001"), ("::1", "[::1]:7001")]
-        {
-            let master = master(node(host), &asked).expect("whole");
-            assert_eq!((master.address.as_str(), &master.login), (address, &asked.login));
-        }
-    }
+    let slots = origin.call(&[b"CLUSTER", b"SLOTS"]).await?;
+    Ok(Cluster::new(slots, server).map_err(|error| origin.failed(error))?.masters)
 }

@@ -21,7 +21,7 @@ pub enum ImportError {
         why: String,
     },
     /// No proxy accepted a connection when the import started.
-    #[error("proxy {address}: {why}")]
+    #[error("target {address}: {why}")]
     Proxy {
         /// The address of the last proxy tried.
         address: String,
@@ -31,6 +31,12 @@ pub enum ImportError {
     /// The proxies, or the servers behind them, do not accept requests.
     #[error("the target does not accept requests: {0}")]
     Target(String),
+    /// The target has the marks of a product.
+    #[error(
+        "the target is, or was, a server of a Codis product. Name a proxy of that product, or run \
+         `codis-admin group release` for the server first"
+    )]
+    Managed,
     /// The target has fewer databases.
     #[error(
         "the target has no database {database}: {refused}. Send its keys to another one with --db, \
@@ -96,9 +102,9 @@ pub enum ImportError {
          to replace both"
     )]
     Indistinct,
-    /// Keys have moved between the nodes of a Redis Cluster, whose streams have no common order.
+    /// Keys have moved between the masters of a cluster or a product, whose streams have no common order.
     #[error(
-        "slots of the Redis Cluster have moved, or are moving, to or from {address}: their keys \
+        "slots of the source have moved, or are moving, to or from {address}: their keys \
          may be missing. When the resharding is over, empty the target, remove the state file, and \
          start again"
     )]

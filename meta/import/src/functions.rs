@@ -24,6 +24,14 @@ pub(crate) async fn load(lane: &mut Lane, shared: &Shared, code: &[u8]) -> Resul
 /// All masters of a Redis Cluster have the same libraries, and clients send such commands to each.
 /// So it is no problem if another source has changed the target in the same way before.
 pub(crate) async fn run(lane: &mut Lane, shared: &Shared, args: &[&[u8]]) -> Result<()> {
+    let Some(masters) = lane.masters().await? else { return run_on(lane, shared, args).await };
+    for mut master in masters {
+        run_on(&mut master, shared, args).await?;
+    }
+    Ok(())
+}
+
+async fn run_on(lane: &mut Lane, shared: &Shared, args: &[&[u8]]) -> Result<()> {
     let own = Vec::from_iter(args.iter().map(|arg| without_checks(args[0], arg)));
     let args = &Vec::from_iter(own.iter().map(Vec::as_slice));
     let Value::Error(error) = lane.call(0, args).await? else {

@@ -1,5 +1,7 @@
-//! A connection to the product, which switches to another proxy when it is lost.
+//! A connection to the product, which switches to another proxy when it is lost. For a Redis
+//! Cluster, it is one to each master.
 
+use crate::cluster::{Cluster, is_redirect};
 use crate::server::Server;
 use crate::wire::{self, Pipeline, VALUES_BYTES_MAX};
 use crate::write::passing;
@@ -27,8 +29,44 @@ pub(crate) type Replies = Result<Vec<Value>>;
 pub(crate) struct Lane {
     proxies: Arc<[Server]>,
     next: usize,
-    wire: Option<(Socket, u64)>,
+    wire: Option<Wire>,
     used: Instant,
+}
+
+/// An open lane.
+#[derive(Debug)]
+struct Wire {
+    /// One, or one for each master of the cluster.
+    sockets: Vec<Socket>,
+    cluster: Option<Cluster>,
+    selected: u64,
+}
+
+impl Wire {
+    async fn open(server: &Server) -> io::Result<Self> {
+        let mut socket = wire::connect(server).await?;
+        if !server.is_node {
+            return Ok(Self { sockets: vec![socket], cluster: None, selected: 0 });
+        }
+        let slots = wire::good(wire::call(&mut socket, &[b"CLUSTER", b"SLOTS"]).await?)?;
+        let (cluster, mut sockets) = (Cluster::new(slots, server)?, Vec::new());
+        for master in &cluster.masters {
+            sockets.push(wire::connect(master).await?);
+        }
+        Ok(Self { sockets, cluster: Some(cluster), selected: 0 })
+    }
+
+    async fn run(&mut self, requests: &Pipeline, replies: &mut Vec<Value>) -> io::Result<()> {
+        self.sockets.iter_mut().for_each(|socket| socket.limit_replies(VALUES_BYTES_MAX));
+        if let Some(cluster) = &self.cluster {
+            return cluster.run(&mut self.sockets, requests, replies).await;
+        }
+        self.sockets[0].send(&requests.bytes).await?;
+        while replies.len() < requests.count {
+            replies.push(self.sockets[0].reply().await?);
+        }
+        Ok(())
+    }
 }
 
 /// The connection was lost. Requests without an answer may or may not have run.
@@ -54,17 +92,19 @@ impl Lane {
         database: u64,
         requests: &Pipeline,
     ) -> Result<Result<Vec<Value>, Lost>> {
-        let (wire, count) = (self.ready(database).await?, requests.count);
-        wire.limit_replies(VALUES_BYTES_MAX);
-        let mut answered = Vec::with_capacity(count);
-        let ended: io::Result<()> = async {
-            wire.send(&requests.bytes).await?;
-            while answered.len() < count {
-                answered.push(wire.reply().await?);
+        let (wire, mut answered) =
+            (self.ready(database).await?, Vec::with_capacity(requests.count));
+        let ended = wire.run(requests, &mut answered).await;
+        if wire.cluster.is_some() {
+            for reply in &mut answered {
+                if let Value::Error(error) = reply
+                    && is_redirect(error)
+                {
+                    // The next connection learns where the slot is.
+                    (*error, self.wire) = (format!("TRYAGAIN after {error}"), None);
+                }
             }
-            Ok(())
         }
-        .await;
         Ok(match ended {
             Ok(()) => Ok(answered),
             Err(error) => {
@@ -72,6 +112,25 @@ impl Lane {
                 Err(Lost { answered, why: error.to_string() })
             }
         })
+    }
+
+    /// A lane to each master of a Redis Cluster, for commands without a key. `None` for other
+    /// targets.
+    pub(crate) async fn masters(&mut self) -> Result<Option<Vec<Self>>> {
+        if self.proxies.iter().all(|it| !it.is_node) {
+            return Ok(None);
+        }
+        self.wire = None;
+        let masters = self.ready(0).await?.cluster.iter().flat_map(|it| &it.masters);
+        let alone =
+            |master: &Server| Self::new([Server { is_node: false, ..master.clone() }].into(), 0);
+        Ok(Some(masters.map(alone).collect()))
+    }
+
+    /// Lanes whose keys add up to those of the target.
+    pub(crate) async fn parts(&mut self) -> Result<Vec<Self>> {
+        let masters = self.masters().await?;
+        Ok(masters.unwrap_or_else(|| vec![Self::new(self.proxies.clone(), self.next)]))
     }
 
     /// Sends one request that may run twice.
@@ -100,7 +159,7 @@ impl Lane {
 
     /// The connection, with this database selected. A refused SELECT is always an error, because
     /// the following requests would go to another database.
-    async fn ready(&mut self, database: u64) -> Result<&mut Socket> {
+    async fn ready(&mut self, database: u64) -> Result<&mut Wire> {
         let give_up = Instant::now() + PATIENCE;
         loop {
             let why = match self.try_ready(database).await {
@@ -117,10 +176,7 @@ impl Lane {
             sleep(PAUSE).await;
         }
         // `try_ready` has made a connection.
-        self.wire
-            .as_mut()
-            .map(|(wire, _)| wire)
-            .ok_or_else(|| ImportError::Target("no connection".into()))
+        self.wire.as_mut().ok_or_else(|| ImportError::Target("no connection".into()))
     }
 
     /// Connects and selects the database, if needed. Returns the proxy's error if it has no such
@@ -132,20 +188,23 @@ impl Lane {
         self.used = Instant::now();
         if self.wire.is_none() {
             let proxy = &self.proxies[self.next % self.proxies.len()];
-            self.wire = Some((wire::connect(proxy).await?, 0));
+            self.wire = Some(Wire::open(proxy).await?);
         }
-        if let Some((wire, selected)) =
-            self.wire.as_mut().filter(|(_, selected)| *selected != database)
-        {
-            let reply = [wire::call(wire, &[b"SELECT", database.to_string().as_bytes()]).await?];
+        let Some(wire) = self.wire.as_mut().filter(|wire| wire.selected != database) else {
+            return Ok(None);
+        };
+        for socket in &mut wire.sockets {
+            let reply = [wire::call(socket, &[b"SELECT", database.to_string().as_bytes()]).await?];
             if let Some(error) = passing(&reply) {
                 return Err(io::Error::other(error.to_owned()));
             }
             if let [Value::Error(refused)] = reply {
+                // Other masters may have selected it.
+                self.wire = None;
                 return Ok(Some(refused));
             }
-            *selected = database;
         }
+        wire.selected = database;
         Ok(None)
     }
 }

@@ -6,6 +6,8 @@
 //! so slots may move and masters may change meanwhile. Writing to the masters directly would only
 //! save a hop, and RESTORE is limited by the servers anyway.
 //!
+//! The way out is the same copy, with the product's masters as its sources.
+//!
 //! - [`feed`] is the link to a source, which is read continuously. [`spool`] holds what the target
 //!   cannot accept yet. [`source`] follows it through a failover.
 //! - [`origin`] asks the source what its stream does not contain. [`dump`] reads all keys in this
@@ -13,7 +15,7 @@
 //! - [`commands`] knows what a command changes, [`expiry`] what expires, and [`batch`] which
 //!   replies are right.
 //! - [`write`] writes values, [`large`] does so in pieces, and [`functions`] copies libraries.
-//!   [`lane`] is a connection to the proxies.
+//!   [`lane`] is a connection to the proxies, or to a [`cluster`].
 //! - [`file`] reads files instead of a source.
 //! - [`reconcile`] gives the verdict. It uses the target's [`census`], and [`compare`]s keys, as
 //!   [`verify`](verify()) does.
@@ -25,6 +27,7 @@
 mod apply;
 mod batch;
 mod census;
+mod cluster;
 mod commands;
 mod compare;
 mod discover;
@@ -57,7 +60,7 @@ mod wire;
 mod write;
 
 pub use compare::{Depth, Differences};
-pub use discover::{check_target, discover};
+pub use discover::{discover, discover_target};
 pub use error::{ImportError, Result};
 pub use file::{Coverage, Extra, Surplus, conflicts, import_file, import_own_file};
 pub use progress::{Phase, Progress, Seen, SourceProgress, printable};
@@ -115,6 +118,8 @@ pub struct Settings {
     pub resume: bool,
     /// Compare all data at the end, and not only as much as is in doubt.
     pub verify: bool,
+    /// Delete the target's keys that the servers lack. It needs [`OnConflict::Replace`].
+    pub is_exact: bool,
 }
 
 impl Settings {
@@ -129,7 +134,12 @@ impl Settings {
             state: folder.join("codis-import.state"),
             resume: false,
             verify: false,
+            is_exact: false,
         }
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::new(self.proxies.clone().into(), 0)
     }
 
     /// Checks the rights at the first proxy that answers, and counts the target's keys.
@@ -138,7 +148,7 @@ impl Settings {
         rights::check(proxy, Side::Target, self.scope.takes_all()).await.map_err(|error| {
             ImportError::Proxy { address: proxy.address.clone(), why: error.to_string() }
         })?;
-        Census::take(&mut Lane::new(self.proxies.clone().into(), 0)).await
+        Census::take(&mut self.lane()).await
     }
 }
 
@@ -165,6 +175,7 @@ struct Shared {
     folder: PathBuf,
     is_resumed: bool,
     verifies: bool,
+    is_exact: bool,
     /// The target before the first key was written; `None` if that is unknown.
     census: Option<Census>,
     expiring: Expiring,
@@ -190,6 +201,7 @@ impl Shared {
             folder: settings.folder.clone(),
             is_resumed: settings.resume,
             verifies: settings.verify,
+            is_exact: settings.is_exact,
             census: state.census.clone(),
             expiring: Expiring::default(),
             own,
@@ -249,6 +261,9 @@ pub async fn import(
         may_overlap |= sources.len() > 1 && server.share.is_none() && !origin.is_cluster().await?;
     }
     let census = settings.prepare_target().await?;
+    if sources.iter().any(|source| source.layout.is_some()) {
+        target::refuse_managed(&mut settings.lane()).await?;
+    }
     let names: Vec<String> = sources.iter().map(Server::name).collect();
     let skips = settings.on_conflict == OnConflict::Skip;
     let mut state = State::at_start(&settings.state, &named, (settings.resume, skips))?;
@@ -290,7 +305,11 @@ pub async fn import(
         running
             .spawn(Live { shared: shared.clone(), server, number, stop: stop.clone() }.run(from));
     }
-    let mut outcome = if state.has_leftovers { Outcome::Leftovers } else { Outcome::Complete };
+    let mut outcome = if state.has_leftovers && !settings.is_exact {
+        Outcome::Leftovers
+    } else {
+        Outcome::Complete
+    };
     let mut ended_sources = Vec::new();
     let mut save = tokio::time::interval(SAVE_EVERY);
     let ended = loop {

@@ -108,6 +108,7 @@ impl Live {
         let commands = origin.commands().await?;
         let mut applier = Applier::new(self.shared.clone(), commands, self.server.database);
         (applier.source, applier.share) = (self.number, self.server.share.clone());
+        applier.is_of_product = self.server.layout.is_some();
         let start = match &from {
             Some(position) => Start::Behind { id: position.id.clone(), offset: position.offset },
             None => Start::Snapshot { settings: origin.snapshot_settings().await? },

@@ -2,6 +2,7 @@
 //! current value of a key.
 
 use crate::census::Count;
+use crate::cluster::is_redirect;
 use crate::commands::Commands;
 use crate::expiry::now_ms;
 use crate::lane::{PATIENCE, PAUSE, Replies};
@@ -187,8 +188,13 @@ impl Origin {
         for some in keys.chunks(1000) {
             let mut questions = Pipeline::default();
             some.iter().for_each(|key| questions.add(&[b"EXISTS", key]));
-            let replies = self.ask(database, &questions).await?;
-            found.extend(replies.into_iter().map(|reply| reply == Value::Integer(1)));
+            for reply in self.ask(database, &questions).await? {
+                found.push(match reply {
+                    // Another node of its cluster has that slot.
+                    Value::Error(error) if error.starts_with("MOVED ") => false,
+                    reply => good(reply).map_err(|error| self.failed(error))? == Value::Integer(1),
+                });
+            }
         }
         Ok(found)
     }
@@ -214,10 +220,10 @@ impl Origin {
         Ok(info.id.into_iter().chain(info.former_id).collect())
     }
 
-    /// The slots of its shard; `None` unless it is a node of a Redis Cluster.
+    /// The slots of its shard; `None` unless it is in a Redis Cluster or a product.
     pub(crate) async fn slots(&mut self) -> Result<Option<String>> {
         if !self.is_cluster().await? {
-            return Ok(None);
+            return Ok(self.source.server().layout);
         }
         Ok(slots_in(&self.call(&[b"CLUSTER", b"NODES"]).await?.into_text()))
     }
@@ -381,7 +387,7 @@ impl Origin {
         // The first error says more than the EXECABORT that follows it.
         match replies?.into_iter().map(good).collect::<io::Result<Vec<Value>>>() {
             Ok(replies) => Ok(replies.into_iter().filter_map(Value::into_items).collect()),
-            Err(error) if ["MOVED ", "ASK "].iter().any(|it| error.to_string().starts_with(it)) => {
+            Err(error) if is_redirect(&error.to_string()) => {
                 Err(ImportError::Resharded { address: self.source.server().address })
             }
             Err(error) => Err(self.failed(error)),

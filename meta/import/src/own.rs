@@ -36,32 +36,41 @@ fn path(settings: &Settings) -> PathBuf {
 
 /// Lists the target's keys that are in the scope. A key may come twice.
 pub(crate) struct TargetScan<'a> {
-    pub(crate) lane: Lane,
     scope: &'a Scope,
-    /// The cursor is in the last one.
-    databases: Vec<u64>,
+    /// The [parts](Lane::parts) of the target, with their databases. The cursor is in the last one.
+    left: Vec<(Lane, Vec<u64>)>,
     cursor: Option<Vec<u8>>,
 }
 
 impl<'a> TargetScan<'a> {
-    pub(crate) async fn new(settings: &'a Settings) -> Result<Self> {
-        let (mut lane, scope) = (Lane::new(settings.proxies.clone().into(), 0), &settings.scope);
-        let info =
-            ImportError::of_target(lane.call(0, &[b"INFO", b"keyspace"]).await?)?.into_text();
-        let mut databases: Vec<u64> = keyspace(&info).map(|(database, _)| database).collect();
-        databases.retain(|database| !scope.sources_of(*database).is_empty());
-        databases.reverse();
-        Ok(Self { lane, scope, databases, cursor: None })
+    pub(crate) async fn new(lane: &mut Lane, scope: &'a Scope) -> Result<Self> {
+        let mut left = Vec::new();
+        for mut part in lane.parts().await? {
+            let info =
+                ImportError::of_target(part.call(0, &[b"INFO", b"keyspace"]).await?)?.into_text();
+            let mut databases: Vec<u64> = keyspace(&info).map(|(database, _)| database).collect();
+            databases.retain(|database| !scope.sources_of(*database).is_empty());
+            databases.reverse();
+            left.push((part, databases));
+        }
+        Ok(Self { scope, left, cursor: None })
+    }
+
+    /// Leaves out the databases for which `is_wanted` is false. It must come before the first keys.
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(u64) -> bool) {
+        self.left.iter_mut().for_each(|(_, databases)| databases.retain(|it| is_wanted(*it)));
     }
 
     /// The next keys, and their database.
     pub(crate) async fn next(&mut self) -> Result<Option<(u64, Vec<Vec<u8>>)>> {
-        let Some(&database) = self.databases.last() else { return Ok(None) };
-        let at = self.cursor.as_deref().unwrap_or(b"0");
-        let reply = self.lane.call(database, &[b"SCAN", at, b"COUNT", b"1000"]).await?;
+        self.left.retain(|(_, databases)| !databases.is_empty());
+        let Some((lane, databases)) = self.left.last_mut() else { return Ok(None) };
+        let (database, at) =
+            (databases[databases.len() - 1], self.cursor.as_deref().unwrap_or(b"0"));
+        let reply = lane.call(database, &[b"SCAN", at, b"COUNT", b"1000"]).await?;
         let mut keys;
         (self.cursor, keys) = scanned(ImportError::of_target(reply)?);
-        self.databases.pop_if(|_| self.cursor.is_none());
+        databases.pop_if(|_| self.cursor.is_none());
         keys.retain(|key| self.scope.takes(key));
         Ok(Some((database, keys)))
     }
@@ -76,7 +85,8 @@ impl OwnKeys {
 
     /// Lists the keys that the import may write, and saves them.
     pub(crate) async fn scan(settings: &Settings) -> Result<Self> {
-        let (mut scan, mut hashes) = (TargetScan::new(settings).await?, Vec::new());
+        let (mut scan, mut hashes) =
+            (TargetScan::new(&mut settings.lane(), &settings.scope).await?, Vec::new());
         while let Some((database, keys)) = scan.next().await? {
             hashes.extend(keys.iter().map(|key| hash(database, key)));
         }

@@ -53,6 +53,8 @@ pub struct Seen {
     pub commands: u64,
     /// The number of keys that already existed and were not changed.
     pub skipped: u64,
+    /// The number of keys that were deleted at the end, because no source has them.
+    pub deleted: u64,
     /// How many problems there were in which data was not copied.
     pub troubles: u64,
     /// A message for each problem, or only for the first ones if there are many.
@@ -106,6 +108,7 @@ impl Progress {
             bytes: self.bytes.load(Relaxed),
             commands: self.commands.load(Relaxed),
             skipped: self.skipped.load(Relaxed),
+            deleted: self.compared.deleted.load(Relaxed),
             troubles,
             not_copied,
             refused: self.refused.lock().values().next().cloned(),

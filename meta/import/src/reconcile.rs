@@ -8,8 +8,9 @@ use crate::compare::{Depth, Differences};
 use crate::key_log::KeyLog;
 use crate::lane::Lane;
 use crate::origin::Origin;
-use crate::verify::Verifier;
+use crate::verify::{Extras, Verifier};
 use crate::{ImportError, OnConflict, Result, Shared, overlap};
+use codis_conventions::reserved::RESERVED_KEYS;
 
 /// How much must be compared. `copied` are the keys that the target should have gained, or `None`
 /// if their number is unknown.
@@ -58,12 +59,16 @@ pub(crate) fn verdict(differences: Differences, doubt: Option<Doubt>) -> Result<
 /// writes had an unexpected reply.
 pub(crate) async fn sources(shared: &Shared, sources: Vec<(Origin, KeyLog)>) -> Result<()> {
     let (mut origins, suspects): (Vec<Origin>, Vec<KeyLog>) = sources.into_iter().unzip();
-    if !shared.own.are_replaced() {
+    if !shared.own.are_replaced() && !shared.is_exact {
         note_other_keys(shared);
     }
     let mut copied = Counts::new();
     for origin in &mut origins {
-        for (database, count) in origin.counts().await? {
+        for (database, mut count) in origin.counts().await? {
+            if origin.source.server().layout.is_some() {
+                let reserved = origin.exist(database, &RESERVED_KEYS.map(Vec::from)).await?;
+                count.keys = count.keys.saturating_sub(reserved.into_iter().map(u64::from).sum());
+            }
             copied.entry(shared.scope.database(database)).or_default().add(count);
         }
     }
@@ -93,9 +98,11 @@ pub(crate) async fn sources(shared: &Shared, sources: Vec<(Origin, KeyLog)>) -> 
     };
     verifier.sources().await?;
     shared.progress.compared.strays().into_iter().for_each(|note| shared.progress.note(note));
-    if depth == Depth::Values && shared.was_empty() {
+    if shared.is_exact {
+        verifier.target(Extras::Delete).await?;
+    } else if depth == Depth::Values && shared.was_empty() {
         // A lost DEL shows only here. If the target had keys, they cannot be told from such a key.
-        verifier.target().await?;
+        verifier.target(Extras::Name).await?;
     }
     for (source, suspects) in suspects.into_iter().enumerate() {
         let mut suspects = suspects.into_keys()?;

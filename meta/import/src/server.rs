@@ -21,6 +21,10 @@ pub struct Server {
     pub dialing: Option<Dialing>,
     /// The only keys to use, if it is a server of a pool.
     pub share: Option<Share>,
+    /// Whether it is a target that has only some slots of a Redis Cluster.
+    pub is_node: bool,
+    /// If it is a source in a product: a text that changes with the owners of the product's keys.
+    pub layout: Option<String>,
 }
 
 impl std::fmt::Debug for Server {
@@ -41,6 +45,8 @@ impl Server {
             is_encrypted: false,
             dialing: None,
             share: None,
+            is_node: false,
+            layout: None,
         }
     }
 

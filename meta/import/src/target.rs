@@ -1,12 +1,15 @@
 //! Refuses imports that would repeat data: of a product into itself, and of a source that another
 //! import copies to the same product.
 
+use crate::ImportError;
+use crate::lane::Lane;
 use crate::origin::Origin;
 use crate::server::Server;
 use crate::wire;
 use codis_client::Value;
 use codis_conventions::connection;
 use codis_conventions::info::{client_field, field};
+use codis_conventions::reserved::FENCE_KEY;
 use std::io;
 
 /// The product that an import writes to, as its sources know it.
@@ -83,6 +86,14 @@ impl Target {
             [other, _, ..] => Err(UnfitSource::OtherImport(other.to_owned())),
             _ => Ok(()),
         }
+    }
+}
+
+/// Refuses a server of a product, which only its proxies may write to.
+pub(crate) async fn refuse_managed(lane: &mut Lane) -> Result<(), ImportError> {
+    match lane.call(0, &[b"EXISTS", FENCE_KEY.as_bytes()]).await?.integer() {
+        Some(1) => Err(ImportError::Managed),
+        _ => Ok(()),
     }
 }
 

@@ -6,18 +6,15 @@
 use crate::compare::{Depth, Differences, Different, EXTRA, Wanted, compare, exist};
 use crate::lane::Lane;
 use crate::origin::Origin;
-use crate::wire::scanned;
+use crate::own::TargetScan;
+use crate::wire::Pipeline;
 use crate::{ImportError, Result, Scope, Server};
-use codis_conventions::info::keyspace;
 use codis_conventions::text::count;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The COUNT argument of SCAN.
-const SCAN_KEYS: &[u8] = b"500";
 /// A sample of a database ends after this many keys, or this many bytes of values.
 pub(crate) const SAMPLE_KEYS: usize = 1000;
 pub(crate) const SAMPLE_BYTES: usize = 512 << 10;
@@ -36,6 +33,8 @@ pub struct Compared {
     pub(crate) values: AtomicU64,
     /// The number of keys of the target that were looked up in the sources.
     pub target_keys: AtomicU64,
+    /// How many of them were deleted, because no source has them.
+    pub(crate) deleted: AtomicU64,
     /// The number of keys that differ.
     pub different: AtomicU64,
     /// The number of keys that seem to differ, and are checked again.
@@ -96,8 +95,22 @@ pub async fn verify(
         differences: Differences::default(),
     };
     verifier.sources().await?;
-    verifier.target().await?;
+    verifier.target(Extras::Name).await?;
     Ok(verifier.differences)
+}
+
+/// What to do with keys that only the target has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extras {
+    Name,
+    Delete,
+}
+
+/// Keys of a database of the target that no source had when it was asked.
+#[derive(Debug, Default)]
+pub(crate) struct Suspects {
+    database: u64,
+    keys: Vec<Vec<u8>>,
 }
 
 /// A comparison.
@@ -229,47 +242,64 @@ impl Verifier<'_> {
     }
 
     /// Looks up the keys of the target in the sources, in each database that an import writes to.
-    pub(crate) async fn target(&mut self) -> Result<()> {
-        let info = ImportError::of_target(self.lane.call(0, &[b"INFO", b"keyspace"]).await?)?;
-        let filled: BTreeSet<u64> = keyspace(&info.into_text()).map(|(number, _)| number).collect();
-        for database in filled {
-            let sources = self.scope.sources_of(database);
-            if self.origins.iter().any(|origin| sources.iter().any(|of| origin.has(*of))) {
-                self.target_database(database, &sources).await?;
-            }
+    pub(crate) async fn target(&mut self, extras: Extras) -> Result<()> {
+        let mut scan = TargetScan::new(&mut self.lane, self.scope).await?;
+        let is_copied = |of: u64| self.origins.iter().any(|origin| origin.has(of));
+        scan.retain(|database| self.scope.sources_of(database).into_iter().any(is_copied));
+        let mut suspects = Suspects::default();
+        while let Some((database, keys)) = scan.next().await? {
+            self.look_up(database, keys, &mut suspects, extras).await?;
         }
+        self.settle(suspects, extras).await
+    }
+
+    /// Adds the keys of the target that no source has to the suspects.
+    pub(crate) async fn look_up(
+        &mut self,
+        database: u64,
+        mut keys: Vec<Vec<u8>>,
+        suspects: &mut Suspects,
+        extras: Extras,
+    ) -> Result<()> {
+        keys.retain(|key| !(self.is_skipped)(database, key));
+        self.compared.target_keys.fetch_add(keys.len() as u64, Relaxed);
+        if suspects.database != database || suspects.keys.len() >= SUSPECTS_MAX {
+            self.settle(std::mem::take(suspects), extras).await?;
+        }
+        suspects.database = database;
+        suspects.keys.extend(self.missing(&self.scope.sources_of(database), keys).await?);
         Ok(())
     }
 
-    async fn target_database(&mut self, database: u64, sources: &[u64]) -> Result<()> {
-        let mut cursor = Some(b"0".to_vec());
-        let mut suspects = Vec::new();
-        while let Some(at) = cursor.take() {
-            let reply = self.lane.call(database, &[b"SCAN", &at, b"COUNT", SCAN_KEYS]).await?;
-            let mut keys;
-            (cursor, keys) = scanned(ImportError::of_target(reply)?);
-            keys.retain(|key| self.scope.takes(key) && !(self.is_skipped)(database, key));
-            self.compared.target_keys.fetch_add(keys.len() as u64, Relaxed);
-            suspects.extend(self.missing(sources, keys).await?);
-            if cursor.is_some() && suspects.len() < SUSPECTS_MAX {
-                continue;
-            }
-            for look in 0..=LOOKS {
-                if look > 0 {
-                    sleep(PAUSE).await;
-                    suspects = self.missing(sources, suspects).await?;
-                }
-                // It may have been deleted from the target meanwhile.
-                let absent = suspects.iter().map(|key| Wanted::absent(key)).collect();
-                let extra = compare(&mut self.lane, database, absent, true).await?;
-                suspects = extra.into_iter().map(|(key, _)| key).collect();
-                if suspects.is_empty() {
-                    break;
+    /// Names or deletes those of the suspects that are still only in the target.
+    pub(crate) async fn settle(&mut self, suspects: Suspects, extras: Extras) -> Result<()> {
+        let Suspects { database, mut keys } = suspects;
+        let sources = self.scope.sources_of(database);
+        if extras == Extras::Delete {
+            for some in keys.chunks(1000) {
+                let mut requests = Pipeline::default();
+                let missing = self.missing(&sources, some.to_vec()).await?;
+                missing.iter().for_each(|key| requests.add(&[b"UNLINK", key]));
+                for reply in self.lane.ask(database, &requests).await? {
+                    let deleted = ImportError::of_target(reply)?.integer().unwrap_or(0);
+                    self.compared.deleted.fetch_add(deleted.unsigned_abs(), Relaxed);
                 }
             }
-            self.name(database, suspects.drain(..).map(|key| (key, EXTRA)).collect()).await?;
+            return Ok(());
         }
-        Ok(())
+        for look in 0..=LOOKS {
+            if keys.is_empty() {
+                return Ok(());
+            } else if look > 0 {
+                sleep(PAUSE).await;
+                keys = self.missing(&sources, keys).await?;
+            }
+            // It may have been deleted from the target meanwhile.
+            let absent = keys.iter().map(|key| Wanted::absent(key)).collect();
+            let extra = compare(&mut self.lane, database, absent, true).await?;
+            keys = extra.into_iter().map(|(key, _)| key).collect();
+        }
+        self.name(database, keys.into_iter().map(|key| (key, EXTRA)).collect()).await
     }
 
     /// The keys that no source has.

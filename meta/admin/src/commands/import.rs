@@ -108,12 +108,12 @@ pub(crate) struct Import {
     pub(crate) pool: Pool,
 
     /// Copy the content of an RDB file, which may be compressed; - for standard input
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["resume", "exact"])]
     pub(crate) rdb: Option<PathBuf>,
 
     /// Copy the content of an append-only file: the directory appendonlydir, a manifest in it, or
     /// the single file of a server before 7.0
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["resume", "exact"])]
     pub(crate) aof: Option<PathBuf>,
 
     /// Read the sources' password from this file, for addresses without one. Other users can see
@@ -124,26 +124,53 @@ pub(crate) struct Import {
     #[command(flatten)]
     pub(crate) scope: Scope,
 
+    #[command(flatten)]
+    pub(crate) copying: Copying,
+}
+
+/// How data is copied, in either direction.
+#[derive(Debug, Args)]
+pub(crate) struct Copying {
     /// What to do if a key already exists in the target
     #[arg(long, value_enum, default_value_t = OnConflict::Stop)]
-    pub(crate) on_conflict: OnConflict,
+    on_conflict: OnConflict,
+
+    /// Replace existing keys, and at the end delete those that the source lacks
+    #[arg(long, conflicts_with = "on_conflict")]
+    exact: bool,
 
     /// Compare all data at the end; by default, only counts and a sample unless they raise doubts
     #[arg(long)]
-    pub(crate) verify: bool,
+    verify: bool,
 
-    /// Continue an earlier import
-    #[arg(long, conflicts_with_all = ["rdb", "aof"])]
-    pub(crate) resume: bool,
+    /// Continue an earlier run
+    #[arg(long)]
+    resume: bool,
 
-    /// The file that records the progress of the import
+    /// The file that records the progress
     #[arg(long, value_name = "FILE", default_value = "codis-import.state")]
-    pub(crate) state: PathBuf,
+    state: PathBuf,
 
     /// A directory for data that the target cannot accept yet; by default, the system's directory
     /// for temporary files
     #[arg(long, value_name = "FOLDER")]
-    pub(crate) spool_dir: Option<PathBuf>,
+    spool_dir: Option<PathBuf>,
+}
+
+impl Copying {
+    pub(super) fn settings(self, proxies: Vec<Server>, scope: &Scope) -> Result<Settings, Failure> {
+        let on_conflict = if self.exact { OnConflict::Replace } else { self.on_conflict };
+        Ok(Settings {
+            proxies,
+            scope: which(scope)?,
+            on_conflict: on_conflict.into(),
+            folder: self.spool_dir.unwrap_or_else(std::env::temp_dir),
+            state: self.state,
+            resume: self.resume,
+            verify: self.verify,
+            is_exact: self.exact,
+        })
+    }
 }
 
 /// `codis-admin verify`
@@ -201,18 +228,10 @@ impl From<ImportError> for Failure {
 
 impl Session {
     pub(super) async fn import(&mut self, import: Import) -> Result<(), Failure> {
-        let Import { from, rdb, aof, mut scope, on_conflict, verify, resume, state, .. } = import;
+        let Import { from, rdb, aof, mut scope, copying, .. } = import;
         let from = import.pool.or(from, &mut scope)?;
         self.check_clocks(&scope).await?;
-        let settings = Settings {
-            proxies: self.proxies(&scope).await?,
-            scope: which(&scope)?,
-            on_conflict: on_conflict.into(),
-            folder: import.spool_dir.unwrap_or_else(std::env::temp_dir),
-            state,
-            resume,
-            verify,
-        };
+        let settings = copying.settings(self.proxies(&scope).await?, &scope)?;
         let progress = Arc::new(Progress::default());
         let (stop, stopped) = watch::channel(false);
         let is_untouched = || {
@@ -253,7 +272,7 @@ impl Session {
     }
 
     /// Fails unless the product has all that the sources have.
-    fn judge(outcome: Outcome, progress: &Progress) -> Result<(), Failure> {
+    pub(super) fn judge(outcome: Outcome, progress: &Progress) -> Result<(), Failure> {
         if matches!(outcome, Outcome::Complete | Outcome::Leftovers) {
             lacking(progress)?;
         }
@@ -391,8 +410,7 @@ impl Session {
             ));
         }
         let proxies = prepared(proxies, scope.to_auth_file.as_deref(), scope)?;
-        codis_import::check_target(&proxies).await?;
-        Ok(proxies)
+        Ok(codis_import::discover_target(proxies).await?)
     }
 
     /// Lets the product's time decide which keys have expired. Refuses if a master has another.
@@ -428,7 +446,7 @@ impl Session {
 }
 
 /// The servers that hold the data of the sources.
-async fn found(
+pub(super) async fn found(
     from: Vec<Server>,
     password: Option<&Path>,
     scope: &Scope,

@@ -3,6 +3,7 @@
 mod adopt;
 mod backup;
 mod config;
+mod copy_out;
 mod goal;
 mod group;
 mod helm;
@@ -32,6 +33,7 @@ mod watch;
 
 pub(crate) use backup::BackupCommand;
 pub(crate) use config::ConfigCommand;
+pub(crate) use copy_out::CopyOut;
 pub(crate) use group::GroupCommand;
 pub(crate) use helm::HelmCommand;
 pub(crate) use import::{Import, Verify};
@@ -114,6 +116,7 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Config(command) => session.config(command).await,
         Command::Keys(command) => session.keys(command).await,
         Command::Import(import) => session.import(*import).await,
+        Command::CopyOut(command) => session.copy_out(*command, &password).await,
         Command::Verify(verify) => session.verify(verify).await,
         Command::Top { interval, once } => {
             top::run(&mut session.client, &session.output, interval, once).await

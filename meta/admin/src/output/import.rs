@@ -89,6 +89,9 @@ fn copied(seen: &Seen) -> String {
     if seen.skipped > 0 {
         text += &format!(", {} skipped", count(seen.skipped, "key"));
     }
+    if seen.deleted > 0 {
+        text += &format!(", {} deleted", count(seen.deleted, "key"));
+    }
     if seen.compared > 0 {
         text += &format!("; {} compared", count(seen.compared, "key"));
     }

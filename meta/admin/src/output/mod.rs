@@ -49,6 +49,7 @@ pub(crate) use words::{
 };
 
 /// Where replies are printed, and in which format.
+#[derive(Clone)]
 pub(crate) struct Output {
     json: bool,
 }

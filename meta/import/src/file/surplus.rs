@@ -85,7 +85,8 @@ impl<'a> Surplus<'a> {
 
     async fn visit(&self, deletes: bool) -> Result<Extra> {
         let (mut found, mut seen) = (Extra::default(), HashSet::new());
-        let mut scan = TargetScan::new(self.settings).await?;
+        let mut lane = self.settings.lane();
+        let mut scan = TargetScan::new(&mut lane, &self.settings.scope).await?;
         while let Some((database, keys)) = scan.next().await? {
             let (sources, mut requests) =
                 (self.settings.scope.sources_of(database), Pipeline::default());
@@ -104,14 +105,13 @@ impl<'a> Surplus<'a> {
                     requests.add(&[b"UNLINK", &key]);
                 }
             }
-            for reply in scan.lane.ask(database, &requests).await? {
+            for reply in lane.ask(database, &requests).await? {
                 ImportError::of_target(reply)?;
             }
         }
         if !self.coverage.libraries {
             return Ok(found);
         }
-        let mut lane = scan.lane;
         // Servers without functions refuse this.
         for library in lane.call(0, &[b"FUNCTION", b"LIST"]).await?.into_list() {
             let Some(name) = library.into_fields().remove("library_name") else { continue };

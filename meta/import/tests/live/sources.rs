@@ -141,7 +141,7 @@ fn missing_rights_are_named_before_anything_is_copied() {
     let error = refused(&mut source, "-dump -scan");
     assert!(error.starts_with("source ") && error.contains("it refuses SCAN, DUMP ("), "{error}");
     let error = refused(&mut target, "-restore");
-    assert!(error.starts_with("proxy ") && error.contains("it refuses RESTORE ("), "{error}");
+    assert!(error.starts_with("target ") && error.contains("it refuses RESTORE ("), "{error}");
     assert_eq!(target.run("DBSIZE"), Value::Integer(0));
 }
 
