@@ -1,7 +1,7 @@
 # `make` alone lists the targets.
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
-	bench-backup bench-standby bench-overload bench-write-acks bench-users bench-instructions soak fleet \
+	bench-backup bench-import bench-standby bench-overload bench-write-acks bench-users bench-instructions soak fleet \
 	audit clients fuzz proto commands settings problems operations compatibility metrics interfaces behaviour package \
 	fixtures
 
@@ -71,6 +71,9 @@ bench-moves: ## Compare slot moves with Valkey: keys per second, effect on clien
 
 bench-backup: ## Compare a backup and a restore with redis-cli --rdb and a server that loads the files; five minutes
 	@scripts/bench-cluster.sh backup
+
+bench-import: ## Compare an import as a replica with one that scans its source; two minutes
+	@scripts/bench-cluster.sh import
 
 bench-standby: ## Measure a standby's lag, its cost beside a continuous backup, and a switchover; seven minutes
 	@scripts/bench-cluster.sh standby

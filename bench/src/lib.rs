@@ -24,5 +24,5 @@ pub use deployed::Deployed;
 pub use load::{Bench, Sample, median, median_of};
 pub use machine::describe as describe_machine;
 pub use mixed::Mixed;
-pub use programs::Programs;
+pub use programs::{Programs, peak_mb};
 pub use rush::Rush;

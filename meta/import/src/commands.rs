@@ -17,6 +17,7 @@ struct KeyRange {
     step: i64,
     /// Only the server can determine the keys.
     is_movable: bool,
+    writes: bool,
 }
 
 /// The commands of a server, by name.
@@ -67,10 +68,13 @@ impl Commands {
             .unwrap_or_default()
             .into_iter()
             .for_each(|sub| self.add(sub));
-        let is_movable =
-            flags.into_iter().filter_map(Value::into_bytes).any(|flag| flag == b"movablekeys");
+        let has = |name: &str| flags.iter().any(|flag| flag.text() == Some(name));
+        let (is_movable, writes) = (has("movablekeys"), has("write"));
         if let Some(name) = name {
-            self.0.insert(name.to_ascii_lowercase(), KeyRange { first, last, step, is_movable });
+            self.0.insert(
+                name.to_ascii_lowercase(),
+                KeyRange { first, last, step, is_movable, writes },
+            );
         }
     }
 
@@ -120,6 +124,11 @@ impl Commands {
             Some(places) if places.first > 0 => places.of(len),
             _ => Meaning::Unknown,
         }
+    }
+
+    /// Whether a command or a subcommand writes. `name` is as in `INFO commandstats`.
+    pub(crate) fn writes(&self, name: &str) -> bool {
+        self.0.get(name.to_ascii_lowercase().as_bytes()).is_some_and(|it| it.writes)
     }
 
     /// Whether the server has a command of this name.

@@ -125,6 +125,16 @@ pub enum ImportError {
         /// What has happened to the target, if that is known.
         cause: Option<String>,
     },
+    /// A source that was scanned is another process now, and lacks keys.
+    #[error(
+        "the target differs in {}, and the source was restarted or replaced, so it may have lost \
+         them. If its data is right, run it again with --resume --exact",
+        count(differences.count, "key")
+    )]
+    Replaced {
+        /// The keys.
+        differences: Differences,
+    },
     /// The commands of a file may not have had their effect.
     #[error(
         "keys that the commands of the file have written may be missing or incomplete, because \

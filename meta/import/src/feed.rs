@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 pub(crate) enum FeedError {
     #[error(transparent)]
     Follow(FollowError),
-    #[error("{0}. An import needs a server that accepts replicas; some hosted servers do not")]
+    #[error("{0}. If it accepts no replicas, as some hosted servers, add --scan")]
     NoReplicas(LinkError),
     #[error("a replica has replaced it")]
     Replaced,

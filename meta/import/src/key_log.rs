@@ -12,6 +12,9 @@ const RECENT_MAX: usize = 100_000;
 /// How many keys are returned together.
 const BATCH_KEYS: usize = 1000;
 
+/// The database and the length before each key.
+const HEAD_BYTES: usize = 16;
+
 /// See the module documentation. A key may occur several times.
 #[derive(Debug)]
 pub(crate) struct KeyLog {
@@ -23,6 +26,50 @@ pub(crate) struct KeyLog {
 impl KeyLog {
     pub(crate) fn new(folder: &Path) -> Self {
         Self { folder: folder.to_owned(), file: None, recent: HashSet::new() }
+    }
+
+    /// A list that outlives the process. `continues` keeps the keys that it has.
+    pub(crate) fn at(path: &Path, continues: bool) -> Result<Self> {
+        let folder = path.parent().unwrap_or(path).to_owned();
+        let open = || {
+            let mut file = File::options()
+                .read(true)
+                .write(true)
+                .create(!continues)
+                .truncate(!continues)
+                .open(path)?;
+            let reader = Some(BufReader::new(file.try_clone()?));
+            let (mut keys, mut end) =
+                (Keys { folder: folder.clone(), file: reader, next: None }, 0);
+            loop {
+                match keys.read() {
+                    Ok(Some((_, key))) => end += (HEAD_BYTES + key.len()) as u64,
+                    // The process may have been killed while it wrote the last key.
+                    Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
+                        return Err(error);
+                    }
+                    _ => break,
+                }
+            }
+            file.set_len(end)?;
+            file.seek(io::SeekFrom::End(0)).map(|_| BufWriter::new(file))
+        };
+        let file = open().map_err(|error| ImportError::state(path, error))?;
+        Ok(Self { folder, file: Some(file), recent: HashSet::new() })
+    }
+
+    pub(crate) fn flush(&mut self) -> Result<()> {
+        let flushed = self.file.as_mut().map_or(Ok(()), BufWriter::flush);
+        flushed.map_err(|error| ImportError::no_room(&self.folder, &error))
+    }
+
+    /// The keys so far. Later ones are added behind the last that is read, so read all of them.
+    pub(crate) fn keys(&mut self) -> Result<Keys> {
+        self.flush()?;
+        let copy =
+            self.file.as_ref().map(|it| it.get_ref().try_clone().map(BufWriter::new)).transpose();
+        let file = copy.map_err(|error| ImportError::no_room(&self.folder, &error))?;
+        Self { file, ..Self::new(&self.folder) }.into_keys()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -97,9 +144,11 @@ impl Keys {
         let mut head = [[0; 8]; 2];
         file.read_exact(head.as_flattened_mut())?;
         let [database, length] = head.map(u64::from_le_bytes);
-        let mut key = vec![0; length as usize];
-        file.read_exact(&mut key)?;
-        Ok(Some((database, key)))
+        let mut key = Vec::new();
+        match file.take(length).read_to_end(&mut key)? as u64 == length {
+            true => Ok(Some((database, key))),
+            false => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
     }
 }
 

@@ -10,8 +10,8 @@
 //!
 //! - [`feed`] is the link to a source, which is read continuously. [`spool`] holds what the target
 //!   cannot accept yet. [`source`] follows it through a failover.
-//! - [`origin`] asks the source what its stream does not contain. [`dump`] reads all keys in this
-//!   way if the snapshot is of an unknown format.
+//! - [`origin`] asks the source what its stream does not contain. [`scan`] reads all keys in this
+//!   way if there is no link, or if the snapshot is of an unknown format.
 //! - [`commands`] knows what a command changes, [`expiry`] what expires, and [`batch`] which
 //!   replies are right.
 //! - [`write`] writes values, [`large`] does so in pieces, and [`functions`] copies libraries.
@@ -31,7 +31,6 @@ mod cluster;
 mod commands;
 mod compare;
 mod discover;
-mod dump;
 mod error;
 mod expiry;
 mod feed;
@@ -47,6 +46,7 @@ mod own;
 mod progress;
 mod reconcile;
 mod rights;
+mod scan;
 mod scope;
 mod server;
 mod snapshot;
@@ -71,6 +71,7 @@ pub use verify::{Compared, verify};
 
 use census::Census;
 use expiry::Expiring;
+use key_log::KeyLog;
 use lane::Lane;
 use live::{Ended, Live};
 use origin::Origin;
@@ -120,6 +121,8 @@ pub struct Settings {
     pub verify: bool,
     /// Delete the target's keys that the servers lack. It needs [`OnConflict::Replace`].
     pub is_exact: bool,
+    /// Read the sources with SCAN and DUMP, instead of following them as a replica.
+    pub scans: bool,
 }
 
 impl Settings {
@@ -135,6 +138,7 @@ impl Settings {
             resume: false,
             verify: false,
             is_exact: false,
+            scans: false,
         }
     }
 
@@ -182,6 +186,8 @@ struct Shared {
     own: OwnKeys,
     /// Set if there are several sources, unless a Redis Cluster or a pool keeps their keys apart.
     owners: OnceLock<Owners>,
+    /// Set if the sources are scanned: the keys that have been written to the target.
+    written: OnceLock<Mutex<KeyLog>>,
     progress: Arc<Progress>,
     /// Keys of the target that must not be changed.
     skipped: Mutex<Skipped>,
@@ -206,6 +212,7 @@ impl Shared {
             expiring: Expiring::default(),
             own,
             owners: OnceLock::new(),
+            written: OnceLock::new(),
             progress,
             skipped: Mutex::new(skipped),
             state: Mutex::new(state),
@@ -252,12 +259,15 @@ pub async fn import(
     // The folder may be needed only hours later.
     let folder = &settings.folder;
     tempfile::tempfile_in(folder).map_err(|error| ImportError::no_room(folder, &error))?;
-    let (mut named, mut may_overlap) = (Vec::new(), false);
+    let (mut named, mut runs, mut may_overlap) = (Vec::new(), Vec::new(), false);
     for server in &sources {
         let mut origin = Origin::new(server.clone());
         let checked = rights::check(server, Side::Source, settings.scope.takes_all()).await;
         checked.map_err(|error| origin.failed(error))?;
         named.push(Named { name: server.name(), histories: origin.histories().await? });
+        if settings.scans {
+            runs.push((server.name(), origin.run_id().await?));
+        }
         may_overlap |= sources.len() > 1 && server.share.is_none() && !origin.is_cluster().await?;
     }
     let census = settings.prepare_target().await?;
@@ -267,7 +277,7 @@ pub async fn import(
     let names: Vec<String> = sources.iter().map(Server::name).collect();
     let skips = settings.on_conflict == OnConflict::Skip;
     let mut state = State::at_start(&settings.state, &named, (settings.resume, skips))?;
-    let is_live = names.iter().all(|name| state.positions.contains_key(name));
+    let mut is_live = state.is_live(&names, settings.scans);
     let skipped = match settings.resume {
         true => Skipped::load(&settings.state)?,
         false => Some(Skipped::begin(&settings.state, skips)?),
@@ -280,6 +290,7 @@ pub async fn import(
         // The keys that were skipped are to be replaced now, so everything is copied again.
         skipped = Skipped::begin(&settings.state, false)?;
         state.positions.clear();
+        is_live &= settings.scans;
     }
     if names.iter().any(|name| state.positions.contains_key(name)) {
         // What the earlier import could not copy is still missing.
@@ -292,9 +303,20 @@ pub async fn import(
         state.census = census;
     }
     let has_begun = state.has_begun && settings.resume;
-    state.begin(&names);
+    state.begin(is_live);
+    let keys = settings.state.with_added_extension("keys");
+    let written =
+        settings.scans.then(|| KeyLog::at(&keys, !state.scanned.is_empty())).transpose()?;
+    // What one way of copying has recorded is outdated by the other.
+    if settings.scans {
+        state.positions.clear()
+    } else {
+        state.scanned.clear()
+    }
+    runs.into_iter().for_each(|(name, run)| _ = state.scanned.entry(name).or_insert(run));
     state.write(&settings.state)?;
     let shared = Shared::new(settings, progress, (state.clone(), skipped, own));
+    written.into_iter().for_each(|keys| _ = shared.written.set(keys.into()));
     if may_overlap {
         shared.owners.get_or_init(|| Owners::new(sources.clone(), has_begun));
     }
@@ -331,19 +353,21 @@ pub async fn import(
     // Saved first, because the comparison may be interrupted.
     save_state(&shared, settings)?;
     let outcome = ended?;
-    if matches!(outcome, Outcome::Complete | Outcome::Leftovers) {
-        let is_judged = shared.progress.has_troubles();
-        let verdict =
-            if is_judged { Ok(()) } else { reconcile::sources(&shared, ended_sources).await };
-        // Continuing would not repair a difference, so a new import may replace this one.
-        shared.state.lock().is_complete = matches!(
-            verdict,
-            Ok(()) | Err(ImportError::Differs { .. } | ImportError::Overlap { .. })
-        );
-        save_state(&shared, settings)?;
-        verdict?;
+    if !matches!(outcome, Outcome::Complete | Outcome::Leftovers) {
+        return Ok(outcome);
     }
-    Ok(outcome)
+    let verdict = match settings.scans {
+        _ if shared.progress.has_troubles() => Ok(Outcome::Complete),
+        true => scan::finish(&shared, ended_sources.into_iter().map(|it| it.0).collect()).await,
+        false => reconcile::sources(&shared, ended_sources).await.map(|()| Outcome::Complete),
+    };
+    // Continuing would not repair a difference, so a new import may replace this one.
+    shared.state.lock().is_complete = matches!(
+        verdict,
+        Ok(Outcome::Complete) | Err(ImportError::Differs { .. } | ImportError::Overlap { .. })
+    );
+    save_state(&shared, settings)?;
+    Ok(outcome.max(verdict?))
 }
 
 fn save_state(shared: &Shared, settings: &Settings) -> Result<()> {

@@ -12,7 +12,7 @@ use crate::source::Source;
 use crate::state::Position;
 use crate::target::Target;
 use crate::write::Existing;
-use crate::{ImportError, Outcome, Result, Shared, dump};
+use crate::{ImportError, Outcome, Result, Shared, scan};
 use codis_replication::link::{LinkError, LinkEvent, Start};
 use codis_replication::rdb::Event;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often to check the peers of a source, and its slots in a Redis Cluster.
 const SLOTS_EVERY: Duration = Duration::from_secs(5);
 /// How long no client may write before the source counts as unused.
-const QUIET: Duration = Duration::from_secs(1);
+pub(crate) const QUIET: Duration = Duration::from_secs(1);
 
 /// One source.
 #[derive(Debug)]
@@ -105,6 +105,9 @@ impl Live {
         if let Some(owners) = self.shared.owners.get() {
             origin.source = owners.sources[self.number].clone();
         }
+        if self.shared.written.get().is_some() {
+            return scan::run(self, origin).await;
+        }
         let commands = origin.commands().await?;
         let mut applier = Applier::new(self.shared.clone(), commands, self.server.database);
         (applier.source, applier.share) = (self.number, self.server.share.clone());
@@ -144,7 +147,7 @@ impl Live {
                     self.server.address
                 ));
                 let is_copied = tokio::select! {
-                    copied = dump::copy_all(&self.shared, &mut origin) => copied.map(|()| true)?,
+                    copied = scan::copy_all(&self.shared, &mut origin, self.number) => copied.map(|()| true)?,
                     () = stopped(self.stop.clone()) => false,
                 };
                 // Each copy may or may not include the commands until now.
@@ -376,7 +379,7 @@ fn selected(event: Event<'_>) -> Option<u64> {
 }
 
 /// Waits until the operator requests a stop.
-async fn stopped(mut stop: watch::Receiver<bool>) {
+pub(crate) async fn stopped(mut stop: watch::Receiver<bool>) {
     if stop.wait_for(|stop| *stop).await.is_err() {
         // Nobody is left who could request it.
         std::future::pending::<()>().await;

@@ -13,6 +13,7 @@ use crate::write::{Item, passing};
 use crate::{ImportError, Result};
 use codis_client::{Socket, Value};
 use codis_conventions::info::{Info, Replication, keyspace, part};
+use codis_conventions::server_errors::Condition;
 use codis_replication::link::Temporary;
 use std::io;
 use std::sync::Arc;
@@ -20,7 +21,9 @@ use tokio::time::{Instant, sleep};
 
 /// The memory for values that are read together. A single value may be larger.
 const READ_BYTES: usize = 16 << 20;
+/// The number of such keys in a transaction, and without one.
 const READ_KEYS: usize = 64;
+const PLAIN_KEYS: usize = 256;
 
 const NO_OFFSET: &str = "INFO has no replication offset";
 
@@ -155,8 +158,13 @@ impl Origin {
         Ok(replies)
     }
 
+    /// Returns the reply, even if it is an error.
+    pub(crate) async fn ask_once(&mut self, args: &[&[u8]]) -> Result<Value> {
+        Ok(self.run(&Pipeline::of(args)).await?.pop().unwrap_or(Value::Nil))
+    }
+
     pub(crate) async fn call(&mut self, args: &[&[u8]]) -> Result<Value> {
-        let reply = self.run(&Pipeline::of(args)).await?.pop().unwrap_or(Value::Nil);
+        let reply = self.ask_once(args).await?;
         good(reply).map_err(|error| self.failed(format!("{}: {error}", args[0].escape_ascii())))
     }
 
@@ -228,13 +236,22 @@ impl Origin {
         Ok(slots_in(&self.call(&[b"CLUSTER", b"NODES"]).await?.into_text()))
     }
 
-    /// The code of its function libraries.
-    pub(crate) async fn libraries(&mut self) -> Result<Vec<String>> {
-        let libraries = self.call(&[b"FUNCTION", b"LIST", b"WITHCODE"]).await?.into_list();
-        Ok(libraries
-            .into_iter()
-            .filter_map(|one| one.into_fields().remove("library_code"))
-            .collect())
+    /// The code of its function libraries, or its refusal.
+    pub(crate) async fn libraries(&mut self) -> Result<Result<Vec<String>, String>> {
+        let code = |one: Value| one.into_fields().remove("library_code");
+        Ok(match self.ask_once(&[b"FUNCTION", b"LIST", b"WITHCODE"]).await? {
+            Value::Error(why) if !Condition::UnknownCommand.is_in(&why) => Err(why),
+            list => Ok(list.into_list().into_iter().filter_map(code).collect()),
+        })
+    }
+
+    /// Identifies its process; empty if it does not tell.
+    pub(crate) async fn run_id(&mut self) -> Result<String> {
+        Ok(self.info(&[b"server"]).await?.process.run_id.unwrap_or_default())
+    }
+
+    pub(crate) async fn is_replica(&mut self) -> Result<bool> {
+        Ok(self.info(&[b"replication"]).await?.replication.master().is_some())
     }
 
     pub(crate) async fn commands(&mut self) -> Result<Commands> {
@@ -338,6 +355,30 @@ impl Origin {
         keys: &mut Vec<Vec<u8>>,
     ) -> Result<Vec<Copy>> {
         let some = keys.split_off(keys.len().saturating_sub(self.keys));
+        let (copies, most) = match self.source.history().is_empty() {
+            _ if some.is_empty() => return Ok(Vec::new()),
+            true => (self.copy_plainly(database, some).await?, PLAIN_KEYS),
+            false => (self.copy_with_offsets(database, some).await?, READ_KEYS),
+        };
+        let payloads = copies.iter().filter_map(|copy| copy.item.payload.as_ref());
+        let size: usize = payloads.map(Vec::len).sum();
+        self.keys =
+            if size > READ_BYTES { (self.keys / 4).max(1) } else { (self.keys * 2).min(most) };
+        Ok(copies)
+    }
+
+    /// Without a link, offsets mean nothing.
+    async fn copy_plainly(&mut self, database: u64, keys: Vec<Vec<u8>>) -> Result<Vec<Copy>> {
+        let mut reads = Pipeline::of(&[b"TIME"]);
+        for key in &keys {
+            reads.add(&[b"DUMP", key]);
+            reads.add(&[b"PTTL", key]);
+        }
+        let replies = self.read(database, &reads).await?;
+        copied(keys.into_iter(), replies, 0).map_err(|why| self.failed(why))
+    }
+
+    async fn copy_with_offsets(&mut self, database: u64, some: Vec<Vec<u8>>) -> Result<Vec<Copy>> {
         // In a cluster, a transaction may only have keys of one slot.
         let at_once = if self.is_cluster().await? { 1 } else { some.len().max(1) };
         let mut reads = Pipeline::default();
@@ -355,6 +396,7 @@ impl Origin {
         let answers = loop {
             let (address, answers) =
                 (self.source.server().address, self.read(database, &reads).await?);
+            let answers = Vec::from_iter(answers.into_iter().filter_map(Value::into_items));
             // A server that was restarted has other data, or none.
             let info =
                 |answer: &Vec<Value>| answer.last().and_then(Value::text).map(Replication::parse);
@@ -368,25 +410,23 @@ impl Origin {
         };
         let mut copies = Vec::with_capacity(some.len());
         let mut names = some.into_iter();
-        for answer in answers {
-            let read = copied(names.by_ref().take(at_once), answer);
+        for mut answer in answers {
+            let offset = answer.pop().and_then(|info| Replication::parse(info.text()?).offset);
+            let offset = offset.ok_or_else(|| self.failed(NO_OFFSET))?;
+            let read = copied(names.by_ref().take(at_once), answer, offset);
             copies.extend(read.map_err(|why| self.failed(why))?);
         }
-        let payloads = copies.iter().filter_map(|copy| copy.item.payload.as_ref());
-        let size: usize = payloads.map(Vec::len).sum();
-        self.keys =
-            if size > READ_BYTES { (self.keys / 4).max(1) } else { (self.keys * 2).min(READ_KEYS) };
         Ok(copies)
     }
 
-    /// Runs transactions that read values, and returns the replies to EXEC.
-    async fn read(&mut self, database: u64, reads: &Pipeline) -> Result<Vec<Vec<Value>>> {
+    /// Sends requests that read values.
+    async fn read(&mut self, database: u64, reads: &Pipeline) -> Replies {
         self.expects_values = true;
         let replies = self.ask(database, reads).await;
         self.expects_values = false;
         // The first error says more than the EXECABORT that follows it.
         match replies?.into_iter().map(good).collect::<io::Result<Vec<Value>>>() {
-            Ok(replies) => Ok(replies.into_iter().filter_map(Value::into_items).collect()),
+            Ok(replies) => Ok(replies),
             Err(error) if is_redirect(&error.to_string()) => {
                 Err(ImportError::Resharded { address: self.source.server().address })
             }
@@ -395,12 +435,12 @@ impl Origin {
     }
 }
 
-/// Parses the answer of a transaction: the time, each key's value and time to live, and the offset.
-fn copied(names: impl Iterator<Item = Vec<u8>>, mut answers: Vec<Value>) -> io::Result<Vec<Copy>> {
-    let offset = answers
-        .pop()
-        .and_then(|info| Replication::parse(info.text()?).offset)
-        .ok_or_else(|| io::Error::other(NO_OFFSET))?;
+/// Parses the time, and each key's value and time to live.
+fn copied(
+    names: impl Iterator<Item = Vec<u8>>,
+    answers: Vec<Value>,
+    offset: u64,
+) -> io::Result<Vec<Copy>> {
     let mut answers = answers.into_iter();
     let source_ms = answers
         .next()
@@ -410,8 +450,14 @@ fn copied(names: impl Iterator<Item = Vec<u8>>, mut answers: Vec<Value>) -> io::
     let mut copies = Vec::new();
     for name in names {
         let dumped = good(answers.next().unwrap_or(Value::Nil))?;
-        let ttl_ms = answers.next().and_then(|ttl| u64::try_from(ttl.integer()?).ok());
-        let item = Item::dumped(name, dumped.into_bytes(), ttl_ms.map(|ttl| source_ms + ttl));
+        let ttl_ms = answers.next().and_then(|ttl| ttl.integer());
+        // It may have expired between the two commands.
+        let dumped = dumped.into_bytes().filter(|_| ttl_ms != Some(-2));
+        let item = Item::dumped(
+            name,
+            dumped,
+            ttl_ms.and_then(|ttl| Some(source_ms + u64::try_from(ttl).ok()?)),
+        );
         copies.push(Copy { item, skew_ms, offset });
     }
     Ok(copies)

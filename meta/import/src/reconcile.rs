@@ -92,6 +92,7 @@ pub(crate) async fn sources(shared: &Shared, sources: Vec<(Origin, KeyLog)>) -> 
         origins,
         scope: &shared.scope,
         is_skipped: &|database, key| shared.is_skipped(database, key),
+        repairs: None,
         depth,
         compared: &shared.progress.compared,
         differences: Differences::default(),

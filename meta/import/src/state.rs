@@ -49,6 +49,9 @@ pub(crate) struct Position {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) positions: BTreeMap<String, Position>,
+    /// The sources that are copied without a link, each with its first run id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) scanned: BTreeMap<String, String>,
     /// Keys may have been copied from a snapshot. Earlier releases did not write it.
     #[serde(default = "yes")]
     pub(crate) has_begun: bool,
@@ -113,7 +116,8 @@ impl State {
         let mut state: Self = serde_json::from_slice(&text)
             .map_err(|error| failed(format!("it was not written by an import: {error}")))?;
         state.rename(sources);
-        let known: Vec<&str> = state.positions.keys().map(String::as_str).collect();
+        let known: Vec<&str> =
+            state.positions.keys().chain(state.scanned.keys()).map(String::as_str).collect();
         let is_ours = known.is_empty()
             || known.iter().any(|known| sources.iter().any(|source| source.name == *known));
         match resumes {
@@ -137,9 +141,15 @@ impl State {
         }
     }
 
-    /// Records that keys of these sources are about to be written.
-    pub(crate) fn begin(&mut self, sources: &[String]) {
-        let is_live = sources.iter().all(|source| self.positions.contains_key(source));
+    /// Whether an import can continue without leaving deleted keys behind.
+    pub(crate) fn is_live(&self, sources: &[String], scans: bool) -> bool {
+        sources.iter().all(|it| {
+            if scans { self.scanned.contains_key(it) } else { self.positions.contains_key(it) }
+        })
+    }
+
+    /// Records that keys are about to be written.
+    pub(crate) fn begin(&mut self, is_live: bool) {
         self.has_leftovers |= self.has_begun && !is_live;
         self.has_begun = true;
     }

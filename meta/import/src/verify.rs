@@ -7,8 +7,9 @@ use crate::compare::{Depth, Differences, Different, EXTRA, Wanted, compare, exis
 use crate::lane::Lane;
 use crate::origin::Origin;
 use crate::own::TargetScan;
+use crate::scan::copy_keys;
 use crate::wire::Pipeline;
-use crate::{ImportError, Result, Scope, Server};
+use crate::{ImportError, Result, Scope, Server, Shared};
 use codis_conventions::text::count;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -66,6 +67,12 @@ impl Compared {
         })
     }
 
+    /// Forgets the keys of the sources, which are compared again.
+    pub(crate) fn restart(&self) {
+        self.keys.store(0, Relaxed);
+        self.values.store(0, Relaxed);
+    }
+
     fn stray(&self, key: Vec<u8>) {
         let mut strays = self.strays.lock();
         strays.0 += 1;
@@ -90,6 +97,7 @@ pub async fn verify(
         origins: sources.into_iter().map(Origin::new).collect(),
         scope,
         is_skipped: &|_, _| false,
+        repairs: None,
         depth: Depth::Values,
         compared,
         differences: Differences::default(),
@@ -120,6 +128,8 @@ pub(crate) struct Verifier<'a> {
     pub(crate) scope: &'a Scope,
     /// Whether a key in a database of the target is the target's own.
     pub(crate) is_skipped: &'a (dyn Fn(u64, &[u8]) -> bool + Sync),
+    /// Set if keys that differ are copied again.
+    pub(crate) repairs: Option<&'a Shared>,
     pub(crate) depth: Depth,
     pub(crate) compared: &'a Compared,
     pub(crate) differences: Differences,
@@ -192,8 +202,21 @@ impl Verifier<'_> {
             if suspects.is_empty() {
                 break;
             }
-            sleep(PAUSE).await;
-            let keys = suspects.into_iter().map(|(key, _)| key).collect();
+            let keys: Vec<_> = suspects.into_iter().map(|(key, _)| key).collect();
+            match self.repairs {
+                Some(shared) => {
+                    copy_keys(
+                        (&mut self.lane, shared),
+                        &mut self.origins[source],
+                        database,
+                        keys.clone(),
+                    )
+                    .await?
+                }
+                None => sleep(PAUSE).await,
+            }
+            let to = self.scope.database(database);
+            let keys = keys.into_iter().filter(|key| !(self.is_skipped)(to, key)).collect();
             suspects = self.compare(source, database, keys).await?;
         }
         self.compared.suspects.store(0, Relaxed);

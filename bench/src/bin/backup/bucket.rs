@@ -1,7 +1,7 @@
 //! The lag of a continuous backup to a distant bucket, while clients write data that cannot be
 //! compressed.
 
-use super::peak;
+use super::peak_mb;
 use codis_bench::{Programs, median_of};
 use codis_testbed::{Client, Cluster, Redis, S3, Value, converges, encode, even_slots, eventually};
 use std::thread::sleep;
@@ -71,7 +71,7 @@ pub(crate) fn measure(programs: &Programs, seconds: u64) {
             "snapshots after the first",
             masters.iter().filter_map(snapshots).map(|it| it - 1.0).sum(),
         ),
-        ("most memory of the leader, MB", peak(cluster.group.members[0].process())),
+        ("most memory of the leader, MB", peak_mb(cluster.group.members[0].process())),
     ] {
         println!("| {title} | {value:.1} |");
     }

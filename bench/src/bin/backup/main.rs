@@ -5,8 +5,8 @@
 mod bucket;
 
 use clap::Parser;
-use codis_bench::{Programs, describe_machine, median_of};
-use codis_testbed::{Client, Cluster, Process, Redis, Value, encode, even_slots, eventually};
+use codis_bench::{Programs, describe_machine, median_of, peak_mb};
+use codis_testbed::{Client, Cluster, Redis, Value, encode, even_slots, eventually};
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -132,14 +132,6 @@ fn beside_a_client(mut client: Client, work: impl FnOnce()) -> (f64, f64) {
     })
 }
 
-/// The most resident memory that a process has had, in MB; 0 if it has ended.
-fn peak(process: &Process) -> f64 {
-    let status =
-        std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap_or_default();
-    let kb = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-    kb.and_then(|kb| kb.trim().parse::<f64>().ok()).unwrap_or(0.0) / 1024.0
-}
-
 /// The seconds that a server needs to load a file, by its own log.
 fn load_time(file: &Path) -> f64 {
     let mut server = Redis::start();
@@ -173,14 +165,14 @@ fn round(cluster: &Cluster, masters: &[Redis]) -> [f64; 10] {
     let line = format!("backup restore --from {url} --confirm --wait");
     let mut restore = cluster.admin.spawn(&line, &folder.path().join("log"));
     while restore.ended().is_none() {
-        admin_mb = admin_mb.max(peak(&restore));
+        admin_mb = admin_mb.max(peak_mb(&restore));
         sleep(Duration::from_millis(10));
     }
     let restore_s = began.elapsed().as_secs_f64();
     assert!(restore.wait().success(), "{}", restore.printed());
     // The writer may have added a few keys after the moment of the backup.
     assert!((keys - 1000..=keys).contains(&client.run("DBSIZE").integer()));
-    let leader_mb = peak(cluster.group.members[0].process());
+    let leader_mb = peak_mb(cluster.group.members[0].process());
     let (backup, restored) = (backup_s / plain_s, restore_s / load_s);
     let all = [
         plain_s, backup_s, backup, load_s, restore_s, restored, plain_wait, wait, leader_mb,

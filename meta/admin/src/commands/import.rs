@@ -108,12 +108,12 @@ pub(crate) struct Import {
     pub(crate) pool: Pool,
 
     /// Copy the content of an RDB file, which may be compressed; - for standard input
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["resume", "exact"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["resume", "exact", "scan"])]
     pub(crate) rdb: Option<PathBuf>,
 
     /// Copy the content of an append-only file: the directory appendonlydir, a manifest in it, or
     /// the single file of a server before 7.0
-    #[arg(long, value_name = "PATH", conflicts_with_all = ["resume", "exact"])]
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["resume", "exact", "scan"])]
     pub(crate) aof: Option<PathBuf>,
 
     /// Read the sources' password from this file, for addresses without one. Other users can see
@@ -138,6 +138,10 @@ pub(crate) struct Copying {
     /// Replace existing keys, and at the end delete those that the source lacks
     #[arg(long, conflicts_with = "on_conflict")]
     exact: bool,
+
+    /// Read the source with SCAN and DUMP, if it accepts no replicas; the end compares all data
+    #[arg(long)]
+    scan: bool,
 
     /// Compare all data at the end; by default, only counts and a sample unless they raise doubts
     #[arg(long)]
@@ -169,6 +173,7 @@ impl Copying {
             resume: self.resume,
             verify: self.verify,
             is_exact: self.exact,
+            scans: self.scan,
         })
     }
 }
@@ -334,7 +339,10 @@ impl Session {
         };
         bar.show(&self.output, progress);
         bar.finish(&self.output, progress);
-        if let Err(ImportError::Differs { differences, .. }) = &ended {
+        if let Err(
+            ImportError::Differs { differences, .. } | ImportError::Replaced { differences },
+        ) = &ended
+        {
             self.output.json_line(differences);
             differences
                 .named

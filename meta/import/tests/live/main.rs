@@ -2,6 +2,7 @@
 //! tests cover how proxies change commands.
 
 mod completeness;
+mod scans;
 mod sources;
 mod twemproxy;
 
