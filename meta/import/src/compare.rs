@@ -61,6 +61,8 @@ pub(crate) struct Wanted {
     /// The size of its value.
     pub(crate) bytes: usize,
     is_large: bool,
+    /// Whether [`Digest::deliveries`] counts.
+    has_deliveries: bool,
     /// Fields that expire by then do not count.
     horizon_ms: u64,
     /// How far the clock of the source is ahead of this machine's.
@@ -101,7 +103,16 @@ impl Summary {
 impl Wanted {
     pub(crate) fn absent(name: &[u8]) -> Self {
         let (name, digest, expires_at_ms) = (name.to_vec(), None, None);
-        Self { name, digest, expires_at_ms, bytes: 0, is_large: false, horizon_ms: 0, skew_ms: 0 }
+        Self {
+            name,
+            digest,
+            expires_at_ms,
+            bytes: 0,
+            is_large: false,
+            has_deliveries: false,
+            horizon_ms: 0,
+            skew_ms: 0,
+        }
     }
 
     /// A key of which only the existence is checked.
@@ -119,6 +130,10 @@ impl Wanted {
         let mut summary = Summary::new(&item.name, kind, item.expires_at_ms, within);
         summary.feed(value);
         summary.finish()
+    }
+
+    pub(crate) fn with_deliveries(self, has_deliveries: bool) -> Self {
+        Self { has_deliveries, ..self }
     }
 
     pub(crate) fn with_skew(self, skew_ms: i64) -> Self {
@@ -143,7 +158,9 @@ impl Wanted {
     /// How the target's value differs. `is_strict` says whether another encoding of unknown
     /// contents counts.
     fn other_value(&self, theirs: Option<Digest>, is_strict: bool) -> Option<&'static str> {
-        match (self.digest, theirs) {
+        let counted =
+            |it: Digest| if self.has_deliveries { it } else { Digest { deliveries: 0, ..it } };
+        match (self.digest.map(counted), theirs.map(counted)) {
             (None, _) => Some(EXTRA),
             (Some(ours), Some(theirs)) if ours == theirs => None,
             (Some(ours), Some(theirs)) if ours.is_opaque && theirs.is_opaque && !is_strict => None,

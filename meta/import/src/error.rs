@@ -40,7 +40,7 @@ pub enum ImportError {
     /// The target has fewer databases.
     #[error(
         "the target has no database {database}: {refused}. Send its keys to another one with --db, \
-         or give the proxies more (backend_number_databases)"
+         or give it more (in a product, backend_number_databases)"
     )]
     Database {
         /// The database.
@@ -102,11 +102,11 @@ pub enum ImportError {
          to replace both"
     )]
     Indistinct,
-    /// Keys have moved between the masters of a cluster or a product, whose streams have no common order.
+    /// Keys have moved between masters, whose streams have no common order.
     #[error(
-        "slots of the source have moved, or are moving, to or from {address}: their keys \
-         may be missing. When the resharding is over, empty the target, remove the state file, and \
-         start again"
+        "slots of the source have moved, or are moving, to or from {address}: their keys may be \
+         missing. When the resharding is over, empty the target, remove the state file, and start \
+         again"
     )]
     Resharded {
         /// The address of the node.
@@ -125,10 +125,11 @@ pub enum ImportError {
         /// What has happened to the target, if that is known.
         cause: Option<String>,
     },
-    /// A source that was scanned is another process now, and lacks keys.
+    /// A source lacks keys, and may have lost its data.
     #[error(
         "the target differs in {}, and the source was restarted or replaced, so it may have lost \
-         them. If its data is right, run it again with --resume --exact",
+         them. If its data is right, delete them and continue with --resume. Adding --exact deletes \
+         every key that the source lacks, also those of other applications",
         count(differences.count, "key")
     )]
     Replaced {

@@ -66,7 +66,7 @@ pub use file::{Coverage, Extra, Surplus, conflicts, import_file, import_own_file
 pub use progress::{Phase, Progress, Seen, SourceProgress, printable};
 pub use scope::{InvalidPatterns, Scope};
 pub use server::Server;
-pub use twemproxy::{Char, Share, pool_servers};
+pub use twemproxy::{Char, PoolOptions, Share, pool_servers};
 pub use verify::{Compared, verify};
 
 use census::Census;
@@ -206,7 +206,7 @@ impl Shared {
             on_conflict: settings.on_conflict,
             folder: settings.folder.clone(),
             is_resumed: settings.resume,
-            verifies: settings.verify,
+            verifies: settings.verify || settings.is_exact && state.has_leftovers,
             is_exact: settings.is_exact,
             census: state.census.clone(),
             expiring: Expiring::default(),
@@ -266,7 +266,14 @@ pub async fn import(
         checked.map_err(|error| origin.failed(error))?;
         named.push(Named { name: server.name(), histories: origin.histories().await? });
         if settings.scans {
-            runs.push((server.name(), origin.run_id().await?));
+            runs.push((server.name(), origin.identity().await?));
+        }
+        if server.share.is_some()
+            && let [other, ..] = origin.other_databases().await?[..]
+        {
+            progress.note(format!(
+                "database {other} has keys too. It is not the pool's, and is left out"
+            ));
         }
         may_overlap |= sources.len() > 1 && server.share.is_none() && !origin.is_cluster().await?;
     }
@@ -296,8 +303,9 @@ pub async fn import(
         // What the earlier import could not copy is still missing.
         progress.recall(state.troubles, state.not_copied.clone());
     }
-    let own =
-        if state.has_begun { OwnKeys::load(settings)? } else { OwnKeys::scan(settings).await? };
+    // A command must not build on a key that an earlier snapshot has left.
+    let is_listed = state.has_begun && (is_live || !settings.is_exact);
+    let own = if is_listed { OwnKeys::load(settings)? } else { OwnKeys::scan(settings).await? };
     // Saved before the first key is written.
     if !state.has_begun {
         state.census = census;

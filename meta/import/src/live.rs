@@ -4,7 +4,7 @@ use crate::apply::{Applier, LATE};
 use crate::feed::Feed;
 use crate::key_log::KeyLog;
 use crate::lane::{PATIENCE, PAUSE};
-use crate::origin::Origin;
+use crate::origin::{LOST_MASTER, Origin};
 use crate::progress::Phase;
 use crate::server::Server;
 use crate::snapshot::Snapshot;
@@ -146,8 +146,10 @@ impl Live {
                     "{}: {why}. Its keys are read with DUMP instead",
                     self.server.address
                 ));
+                scan::copy_libraries(&self.shared, &mut origin).await?;
+                let copy = scan::copy_all(&self.shared, &mut origin, self.number);
                 let is_copied = tokio::select! {
-                    copied = scan::copy_all(&self.shared, &mut origin, self.number) => copied.map(|()| true)?,
+                    copied = copy => copied.map(|()| true)?,
                     () = stopped(self.stop.clone()) => false,
                 };
                 // Each copy may or may not include the commands until now.
@@ -325,10 +327,7 @@ impl Live {
             {
                 let present = origin.present().await?;
                 if present.has_lost_master {
-                    return Err(self.failed(
-                        "it has lost the connection to its master, whose last writes may be missing: \
-                         connect it again, and continue with --resume",
-                    ));
+                    return Err(self.failed(LOST_MASTER));
                 }
                 if let Some(rival) = present.rival {
                     return Err(origin.failed(format!(

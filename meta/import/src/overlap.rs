@@ -128,3 +128,35 @@ pub(crate) async fn find(owners: &Owners, scope: &Scope) -> Result<()> {
     }
     Ok(())
 }
+
+/// Looks for a key in two databases of one source that go to the same database of the target.
+///
+/// # Errors
+/// There is one, or a source does not answer.
+pub(crate) async fn find_merged(origins: &mut [Origin], scope: &Scope) -> Result<()> {
+    for origin in origins {
+        let (server, filled) = (origin.source.server(), origin.counts().await?);
+        for (database, _) in &filled {
+            let is_merged = |other: &u64| {
+                other < database && scope.database(*other) == scope.database(*database)
+            };
+            let others = Vec::from_iter(filled.iter().map(|(other, _)| *other).filter(is_merged));
+            let mut cursor = (!others.is_empty()).then(|| b"0".to_vec());
+            while let Some(at) = cursor.take() {
+                let mut keys;
+                (cursor, keys) = origin.scan(*database, &at).await?;
+                keys.retain(|key| scope.takes(key));
+                for other in &others {
+                    let found = origin.exist(*other, &keys).await?;
+                    if let Some(at) = found.iter().position(|is_there| *is_there) {
+                        return Err(ImportError::Overlap {
+                            key: keys[at].escape_ascii().to_string(),
+                            sources: [other, database].map(|it| format!("{}/{it}", server.address)),
+                        });
+                    }
+                }
+            }
+        }
+    }
+    Ok(())
+}

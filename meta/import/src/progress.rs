@@ -121,7 +121,10 @@ impl Progress {
     }
 
     pub(crate) fn note(&self, what: String) {
-        self.notes.lock().push(printable(&what));
+        let (what, mut notes) = (printable(&what), self.notes.lock());
+        if notes.len() < NAMED_MAX && !notes.contains(&what) {
+            notes.push(what);
+        }
     }
 
     pub(crate) fn has_troubles(&self) -> bool {

@@ -86,6 +86,7 @@ pub(crate) async fn sources(shared: &Shared, sources: Vec<(Origin, KeyLog)>) -> 
     if let Some(owners) = shared.owners.get().filter(|_| depth != Depth::Sample) {
         overlap::find(owners, &shared.scope).await?;
     }
+    overlap::find_merged(&mut origins, &shared.scope).await?;
     origins.iter_mut().for_each(Origin::read_singly);
     let mut verifier = Verifier {
         lane,
@@ -101,6 +102,9 @@ pub(crate) async fn sources(shared: &Shared, sources: Vec<(Origin, KeyLog)>) -> 
     shared.progress.compared.strays().into_iter().for_each(|note| shared.progress.note(note));
     if shared.is_exact {
         verifier.target(Extras::Delete).await?;
+        if verifier.differences.count > 0 && !verifier.are_trusted().await? {
+            return Err(ImportError::Replaced { differences: verifier.differences });
+        }
     } else if depth == Depth::Values && shared.was_empty() {
         // A lost DEL shows only here. If the target had keys, they cannot be told from such a key.
         verifier.target(Extras::Name).await?;

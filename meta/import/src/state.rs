@@ -49,7 +49,7 @@ pub(crate) struct Position {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) positions: BTreeMap<String, Position>,
-    /// The sources that are copied without a link, each with its first run id.
+    /// The sources that are copied without a link, each with its first identity.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) scanned: BTreeMap<String, String>,
     /// Keys may have been copied from a snapshot. Earlier releases did not write it.

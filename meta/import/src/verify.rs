@@ -111,6 +111,7 @@ pub async fn verify(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extras {
     Name,
+    /// They are named instead if a source may have lost them.
     Delete,
 }
 
@@ -257,7 +258,10 @@ impl Verifier<'_> {
         keys: &mut Vec<Vec<u8>>,
     ) -> Result<Vec<Wanted>> {
         let copies = self.origins[source].copy(database, keys).await?;
-        Ok(copies.iter().map(|copy| Wanted::of(&copy.item).with_skew(copy.skew_ms)).collect())
+        // A link does not bring them, and a new copy does.
+        let has_deliveries = self.repairs.is_some();
+        let wanted = copies.iter().map(|copy| Wanted::of(&copy.item).with_skew(copy.skew_ms));
+        Ok(wanted.map(|key| key.with_deliveries(has_deliveries)).collect())
     }
 
     async fn differing(&mut self, database: u64, keys: Vec<Wanted>) -> Result<Vec<Different>> {
@@ -294,21 +298,34 @@ impl Verifier<'_> {
         Ok(())
     }
 
+    /// See [`Origin::is_trusted`].
+    pub(crate) async fn are_trusted(&mut self) -> Result<bool> {
+        for origin in &mut self.origins {
+            if !origin.is_trusted().await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Names or deletes those of the suspects that are still only in the target.
     pub(crate) async fn settle(&mut self, suspects: Suspects, extras: Extras) -> Result<()> {
         let Suspects { database, mut keys } = suspects;
         let sources = self.scope.sources_of(database);
-        if extras == Extras::Delete {
-            for some in keys.chunks(1000) {
-                let mut requests = Pipeline::default();
-                let missing = self.missing(&sources, some.to_vec()).await?;
-                missing.iter().for_each(|key| requests.add(&[b"UNLINK", key]));
-                for reply in self.lane.ask(database, &requests).await? {
-                    let deleted = ImportError::of_target(reply)?.integer().unwrap_or(0);
-                    self.compared.deleted.fetch_add(deleted.unsigned_abs(), Relaxed);
-                }
+        while extras == Extras::Delete && !keys.is_empty() {
+            let some = keys.split_off(keys.len().saturating_sub(1000));
+            let missing = self.missing(&sources, some).await?;
+            // Asked afterwards, because a lost connection is made again.
+            if !self.are_trusted().await? {
+                keys.extend(missing);
+                break;
             }
-            return Ok(());
+            let mut requests = Pipeline::default();
+            missing.iter().for_each(|key| requests.add(&[b"UNLINK", key]));
+            for reply in self.lane.ask(database, &requests).await? {
+                let deleted = ImportError::of_target(reply)?.integer().unwrap_or(0);
+                self.compared.deleted.fetch_add(deleted.unsigned_abs(), Relaxed);
+            }
         }
         for look in 0..=LOOKS {
             if keys.is_empty() {

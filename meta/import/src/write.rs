@@ -261,6 +261,8 @@ async fn restore(
         if !why.is_empty() && !items.is_empty() {
             if Instant::now() > give_up {
                 return Err(ImportError::Target(why));
+            } else if Instant::now() + PATIENCE > give_up + 10 * PAUSE {
+                shared.progress.note(format!("waiting for the target: {why}"));
             }
             sleep(PAUSE).await;
         }

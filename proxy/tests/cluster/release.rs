@@ -99,3 +99,16 @@ fn a_server_that_is_down_needs_force_and_is_released_later() {
     assert_replicates(&master, &replica, "released");
     assert!(!replica.config().contains("codis-replica"));
 }
+
+#[test]
+fn the_servers_of_a_drained_group_are_released_without_a_trace() {
+    let (bed, master, replica) = product();
+    bed.admin.run("group drain --gid 3 --confirm --wait");
+    converges("its old copies are gone", || {
+        bed.admin.try_run("group release --gid 3 --confirm").code == Some(0)
+    });
+    for server in [&master, &replica] {
+        assert_no_trace(server);
+        assert_eq!(server.client().run("DBSIZE"), Value::Integer(0));
+    }
+}

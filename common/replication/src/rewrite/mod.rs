@@ -103,11 +103,13 @@ fn encode(code: u8, elements: &[Element]) -> Option<Vec<u8>> {
 }
 
 /// Visits what every release and replica keeps of a stream: its entries, its last id, and its
-/// groups with the pending entries of each consumer. `None` for other types, and if it is damaged.
+/// groups with the pending entries of each consumer. `visit_delivery` gets the names of all
+/// consumers, and the counts of deliveries. `None` for other types, and if it is damaged.
 pub(crate) fn visit_stream(
     kind: Kind,
     value: &[u8],
     mut visit: impl FnMut(&[Vec<u8>]),
+    mut visit_delivery: impl FnMut(&[u8]),
 ) -> Option<()> {
     (kind.name() == "stream").then_some(())?;
     let shape = Shape::of(kind.code);
@@ -130,10 +132,11 @@ pub(crate) fn visit_stream(
             for _ in 0..parts.number()? {
                 visit(&[parts.take(16)?.to_vec()]);
                 parts.take(8)?;
-                parts.number()?;
+                visit_delivery(&parts.number()?.to_le_bytes());
             }
             for _ in 0..parts.number()? {
                 let consumer = parts.text()?;
+                visit_delivery(&consumer);
                 parts.take(if shape.has_active_time { 16 } else { 8 })?;
                 for _ in 0..parts.number()? {
                     visit(&[consumer.clone(), parts.take(16)?.to_vec()]);

@@ -19,6 +19,8 @@ pub struct Digest {
     pub contents: u64,
     /// A hash of the times at which fields expire.
     pub field_times: u64,
+    /// A hash of a stream's consumers, and of how often they got each entry. Replicas miss some.
+    pub deliveries: u64,
     /// The contents are unknown, as those of a module's value. So the hash covers its parts.
     pub is_opaque: bool,
 }
@@ -97,7 +99,7 @@ impl Digester {
             return Digest { is_opaque: !decoder.is_at_end(), ..self.digest };
         }
         let mut text = Vec::new();
-        let mut stream = DefaultHasher::new();
+        let (mut stream, mut deliveries) = (DefaultHasher::new(), 0_u64);
         let known = if payload::text(self.kind, &self.whole, &mut text) {
             // A HyperLogLog caches its count when it is read.
             if let Some(cache) = text.starts_with(b"HYLL").then(|| text.get_mut(8..16)).flatten() {
@@ -105,12 +107,17 @@ impl Digester {
             }
             Some(hash(("string", text)))
         } else {
-            let visited = visit_stream(self.kind, &self.whole, |part| part.hash(&mut stream));
+            let visited = visit_stream(
+                self.kind,
+                &self.whole,
+                |part| part.hash(&mut stream),
+                |part| deliveries = hash((deliveries, part)),
+            );
             visited.map(|()| stream.finish()).or_else(|| vector_set(self.kind, &self.whole))
         };
         let contents = known.or_else(|| parts_of(self.kind, &self.whole).ok());
         let contents = contents.unwrap_or_else(|| hash((self.kind.code, &self.whole)));
-        Digest { contents, is_opaque: known.is_none(), ..self.digest }
+        Digest { contents, deliveries, is_opaque: known.is_none(), ..self.digest }
     }
 }
 

@@ -19,7 +19,8 @@ use tokio::sync::watch;
 /// How often the owners of the slots are checked.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-const TO: &str = "The target, as redis://[USER:PASSWORD@]HOST:PORT, or rediss:// for TLS. For a Redis Cluster, one node is enough";
+const TO: &str = "The target, as redis://[USER:PASSWORD@]HOST:PORT, or rediss:// for TLS. For a \
+                  Redis Cluster, one node is enough";
 
 #[derive(Debug, Args)]
 #[command(

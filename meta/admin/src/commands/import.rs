@@ -6,7 +6,7 @@ use super::stops::Stops;
 use crate::Failure;
 use crate::output::{self, ImportBar};
 use clap::{ArgGroup, Args, ValueEnum};
-use codis_import::{Char, Compared, ImportError, Outcome, Progress, Server, Settings};
+use codis_import::{Char, Compared, ImportError, Outcome, PoolOptions, Progress, Server, Settings};
 use codis_member::client::Api;
 use codis_problems::Code;
 use codis_proto::admin::v1 as api;
@@ -77,6 +77,10 @@ pub(crate) struct Pool {
     #[arg(long, value_name = "NAME", requires = "twemproxy")]
     pool: Option<String>,
 
+    /// The database that has the pool's keys, instead of its redis_db
+    #[arg(long, value_name = "N", requires = "twemproxy")]
+    pool_db: Option<u64>,
+
     /// twemproxy runs on Linux for ARM, where it hashes bytes above 127 differently
     #[arg(long, requires = "twemproxy")]
     arm: bool,
@@ -87,7 +91,8 @@ impl Pool {
     fn or(self, from: Vec<Server>, scope: &mut Scope) -> Result<Vec<Server>, Failure> {
         let Some(file) = self.twemproxy else { return Ok(from) };
         let char = if self.arm { Char::Unsigned } else { Char::Signed };
-        let servers = codis_import::pool_servers(&file, self.pool.as_deref(), char)?;
+        let options = PoolOptions { name: self.pool.as_deref(), database: self.pool_db, char };
+        let servers = codis_import::pool_servers(&file, options)?;
         let own = servers.iter().find_map(|server| server.database).unwrap_or(0);
         let to = scope.db.iter().rfind(|(from, _)| [own, 0].contains(from)).map_or(0, |it| it.1);
         scope.db = vec![(own, to)];

@@ -22,7 +22,6 @@ pub(crate) async fn copy_libraries(shared: &Shared, origin: &mut Origin) -> Resu
 
 /// Copies every key that exists all the while. `source` is its number in the progress.
 pub(crate) async fn copy_all(shared: &Shared, origin: &mut Origin, source: usize) -> Result<()> {
-    copy_libraries(shared, origin).await?;
     let (server, mut lane) = (origin.source.server(), Lane::new(shared.proxies.clone(), source));
     for (database, _) in origin.counts().await? {
         let to = shared.scope.database(database);

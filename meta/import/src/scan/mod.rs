@@ -7,7 +7,7 @@
 mod copy;
 mod notifications;
 
-pub(crate) use copy::{copy_all, copy_keys};
+pub(crate) use copy::{copy_all, copy_keys, copy_libraries};
 
 use crate::census::Census;
 use crate::compare::{Depth, Differences};
@@ -27,6 +27,9 @@ use tokio::time::sleep;
 pub(crate) async fn run(live: Live, mut origin: Origin) -> Result<Ended> {
     let Live { shared, server, number, stop } = &live;
     let slots = origin.slots().await?;
+    // Only with --exact, an operator has accepted a source that changed before this run.
+    let first = shared.state.lock().scanned.get(&server.name()).cloned();
+    origin.trusted = if shared.is_exact { Some(origin.identity().await?) } else { first };
     let notifications = Notifications::of(origin.source.clone()).await;
     let show = |phase, behind| {
         shared.progress.source(*number, |it| (it.phase, it.behind_bytes) = (phase, behind))
@@ -64,7 +67,7 @@ pub(crate) async fn run(live: Live, mut origin: Origin) -> Result<Ended> {
     Ok(Ended { outcome, origin, suspects: KeyLog::new(&shared.folder) })
 }
 
-/// For each source, its process and how many writes it has run. `None` if it does not count them.
+/// For each source, its identity and how many writes it has run. `None` if it does not count them.
 async fn writes(origins: &mut [Origin]) -> Result<Vec<Option<(String, u64)>>> {
     let mut all = Vec::new();
     for origin in origins {
@@ -81,7 +84,7 @@ async fn writes(origins: &mut [Origin]) -> Result<Vec<Option<(String, u64)>>> {
             .iter()
             .filter(|(name, _)| counts(name))
             .filter_map(|(_, it)| part(it, "calls")?.parse::<u64>().ok());
-        let (calls, run) = (calls.sum(), origin.run_id().await?);
+        let (calls, run) = (calls.sum(), origin.identity().await?);
         all.push((!stats.is_empty()).then_some((run, calls)));
     }
     Ok(all)
@@ -99,15 +102,10 @@ pub(crate) async fn finish(shared: &Shared, mut origins: Vec<Origin>) -> Result<
     if let Some(owners) = shared.owners.get() {
         overlap::find(owners, &shared.scope).await?;
     }
+    overlap::find_merged(&mut origins, &shared.scope).await?;
     // The keys of a source that this run lacks would count as deleted.
-    let mut is_replaced = shared.state.lock().scanned.len() != origins.len();
-    for origin in &mut origins {
-        copy::copy_libraries(shared, origin).await?;
-        let run = origin.run_id().await?;
-        is_replaced |=
-            shared.state.lock().scanned.get(&origin.source.server().name()) != Some(&run);
-        origin.read_singly();
-    }
+    let has_all = shared.state.lock().scanned.len() == origins.len();
+    origins.iter_mut().for_each(Origin::read_singly);
     let mut verifier = Verifier {
         lane: Lane::new(shared.proxies.clone(), 0),
         origins,
@@ -122,13 +120,8 @@ pub(crate) async fn finish(shared: &Shared, mut origins: Vec<Origin>) -> Result<
     if shared.is_exact {
         verifier.target(Extras::Delete).await?;
     } else {
-        // After a restart, the target may have the only copy of what the source lacks.
-        deleted_keys(
-            shared,
-            &mut verifier,
-            if is_replaced { Extras::Name } else { Extras::Delete },
-        )
-        .await?;
+        let extras = if has_all { Extras::Delete } else { Extras::Name };
+        deleted_keys(shared, &mut verifier, extras).await?;
         if !shared.own.are_replaced() {
             reconcile::note_other_keys(shared);
         }
@@ -149,10 +142,15 @@ pub(crate) async fn finish(shared: &Shared, mut origins: Vec<Origin>) -> Result<
         shared.progress.compared.restart();
         verifier.sources().await?;
     }
-    if writes(&mut verifier.origins).await? != before {
-        return Ok(Outcome::Writers);
-    } else if is_replaced && verifier.differences.count > 0 && !shared.is_exact {
+    let is_replaced = verifier.differences.count > 0 && !verifier.are_trusted().await?;
+    if is_replaced {
         return Err(ImportError::Replaced { differences: verifier.differences });
+    } else if writes(&mut verifier.origins).await? != before {
+        return Ok(Outcome::Writers);
+    }
+    // Only now, because no notification says that a library has changed.
+    for origin in &mut verifier.origins {
+        copy_libraries(shared, origin).await?;
     }
     reconcile::verdict(verifier.differences, doubt).map(|()| Outcome::Complete)
 }

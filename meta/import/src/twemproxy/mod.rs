@@ -17,8 +17,8 @@ use codis_client::Login;
 use codis_service::{address, text_file};
 use hash::Hash;
 use ring::{Distribution, Ring, Shard};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{Error as _, IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -52,6 +52,13 @@ enum PoolError {
     Choice(String),
     #[error("twemproxy 0.5 has no directive {0:?}: remove it if it does not decide where keys are")]
     Directive(String),
+    #[error("redis_db is not a number")]
+    Database,
+    #[error(
+        "with redis_auth, twemproxy 0.5 selects redis_db before it logs in, and so stays in database \
+         0. See in INFO where its keys are, and give --pool-db 0 or --pool-db {0}"
+    )]
+    DatabaseUnknown(u64),
     #[error("hash_tag needs two characters, such as \"{{}}\"")]
     Tag,
     #[error("the server {0:?} is not written as HOST:PORT:WEIGHT or HOST:PORT:WEIGHT NAME")]
@@ -64,38 +71,67 @@ enum PoolError {
     Weights,
 }
 
-/// A pool as it is written. Other pools of its file may have any hash and distribution.
+/// A pool as it is written. For twemproxy, every value is text, with or without quotes.
 #[derive(Debug, Deserialize)]
 struct Pool {
     #[serde(default)]
-    redis: bool,
+    redis: String,
     hash: Option<String>,
     distribution: Option<String>,
     hash_tag: Option<String>,
     #[serde(default)]
     redis_auth: String,
-    #[serde(default)]
-    redis_db: u64,
+    redis_db: Option<String>,
     #[serde(default)]
     servers: Vec<String>,
     #[serde(flatten)]
     others: BTreeMap<String, IgnoredAny>,
 }
 
-/// The servers of a pool, each with its [`Share`]. `name` is needed if the file has several pools.
+/// Reads the pools. Unlike a map, it refuses a name that stands twice.
+struct Pools;
+
+impl<'a> Visitor<'a> for Pools {
+    type Value = BTreeMap<String, Pool>;
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("pools by name")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
+        let mut pools = BTreeMap::new();
+        while let Some((name, pool)) = entries.next_entry::<String, Pool>()? {
+            if pools.insert(name.clone(), pool).is_some() {
+                return Err(A::Error::custom(format!("duplicate pool {name:?}")));
+            }
+        }
+        Ok(pools)
+    }
+}
+
+/// What a file does not tell.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PoolOptions<'a> {
+    /// Needed if the file has several pools.
+    pub name: Option<&'a str>,
+    /// Replaces `redis_db`.
+    pub database: Option<u64>,
+    /// That of twemproxy's machine.
+    pub char: Char,
+}
+
+/// The servers of a pool, each with its [`Share`].
 ///
 /// # Errors
 /// The file cannot be read, or has something whose effect on keys is unknown.
-pub fn pool_servers(path: &Path, name: Option<&str>, char: Char) -> Result<Vec<Server>> {
+pub fn pool_servers(path: &Path, options: PoolOptions<'_>) -> Result<Vec<Server>> {
     let text = text_file::read(path).map_err(|error| ImportError::file(path, error))?;
-    servers(&text, name, char).map_err(|error| ImportError::file(path, error))
+    servers(&text, options).map_err(|error| ImportError::file(path, error))
 }
 
 fn chosen(text: &str, name: Option<&str>) -> Result<Pool, PoolError> {
-    // Unlike a map, this refuses a name that stands twice.
-    serde_norway::from_str::<serde_norway::Value>(text)?;
-    let mut pools: BTreeMap<String, Pool> = serde_norway::from_str(text)?;
-    pools.retain(|_, pool| pool.redis);
+    let mut pools = serde_norway::Deserializer::from_str(text).deserialize_map(Pools)?;
+    pools.retain(|_, pool| pool.redis.eq_ignore_ascii_case("true"));
     let names = Vec::from_iter(pools.keys().cloned());
     let name = match (name, &names[..]) {
         (_, []) => return Err(PoolError::NoPool),
@@ -110,8 +146,14 @@ fn named<T: for<'a> Deserialize<'a> + Default>(name: Option<String>) -> Result<T
     Ok(name.map(|name| serde_norway::from_value(name.into())).transpose()?.unwrap_or_default())
 }
 
-fn servers(text: &str, name: Option<&str>, char: Char) -> Result<Vec<Server>, PoolError> {
+fn servers(text: &str, options: PoolOptions<'_>) -> Result<Vec<Server>, PoolError> {
+    let PoolOptions { name, database, char } = options;
     let pool = chosen(text, name)?;
+    let written =
+        pool.redis_db.as_deref().unwrap_or("0").parse().map_err(|_| PoolError::Database)?;
+    if database.is_none() && written > 0 && !pool.redis_auth.is_empty() {
+        return Err(PoolError::DatabaseUnknown(written));
+    }
     if let Some(unknown) = pool.others.into_keys().find(|name| !HARMLESS.contains(&name.as_str())) {
         return Err(PoolError::Directive(unknown));
     }
@@ -132,7 +174,7 @@ fn servers(text: &str, name: Option<&str>, char: Char) -> Result<Vec<Server>, Po
             user: None,
             password: Some(pool.redis_auth.clone()).filter(|it| !it.is_empty()),
         },
-        database: Some(pool.redis_db),
+        database: database.or(Some(written)),
         share: Some(Share { ring: ring.clone(), address: address.as_str().into() }),
         ..Server::at(address)
     };

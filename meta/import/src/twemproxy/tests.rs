@@ -3,15 +3,15 @@ use super::*;
 const POOL: &str = "shop:\n  listen: 0.0.0.0:22121\n  redis: true\n";
 
 fn of(lines: &str) -> Result<Vec<Server>, String> {
-    servers(&format!("{POOL}{lines}"), None, Char::Signed).map_err(|error| error.to_string())
+    servers(&format!("{POOL}{lines}"), PoolOptions::default()).map_err(|error| error.to_string())
 }
 
 #[test]
 fn a_password_is_text_whatever_it_looks_like() {
-    for password in ["0123", "1e3", "0x10", "true", "1.50", "null", "~"] {
-        let lines = format!("  redis_auth: {password}\n  redis_db: 2\n  servers:\n  - a:1:1\n");
+    for password in ["0123", "1e3", "0x10", "true", "1.50", "null", "~", &"9".repeat(30)] {
+        let lines = format!("  redis_auth: {password}\n  redis_db: '0'\n  servers:\n  - a:1:1\n");
         let server = of(&lines).expect("it is valid").remove(0);
-        assert_eq!((server.login.password.as_deref(), server.database), (Some(password), Some(2)));
+        assert_eq!((server.login.password.as_deref(), server.database), (Some(password), Some(0)));
     }
 }
 
@@ -31,6 +31,7 @@ fn a_server_has_the_name_that_twemproxy_gives_it() {
 #[test]
 fn what_may_put_keys_elsewhere_is_refused_by_name() {
     for (lines, named) in [
+        ("  redis_auth: a\n  redis_db: 3", "--pool-db 3"),
         ("  hash: xxhash", "xxhash"),
         ("  distribution: random", "random"),
         ("  redis_master: b:1:1", "redis_master"),

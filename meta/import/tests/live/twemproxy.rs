@@ -1,7 +1,7 @@
 //! Pools of twemproxy.
 
 use super::{Bench, DONE};
-use codis_import::{Char, Phase, Server, pool_servers};
+use codis_import::{Char, Phase, PoolOptions, Server, pool_servers};
 use codis_testbed::{
     Client, Process, Redis, Value, converges, eventually, free_port, not_tested, sized,
 };
@@ -70,7 +70,9 @@ fn keys_have_the_owners_that_nutcracker_gives_them() {
             );
         }
         let mut found = 0;
-        for server in pool_servers(&file, Some(name), char).expect("it is valid") {
+        for server in pool_servers(&file, PoolOptions { name: Some(name), database: None, char })
+            .expect("it is valid")
+        {
             let mut client = Client::connect(&server.address);
             for key in client.run("KEYS *").items() {
                 let Value::Bulk(key) = key else { panic!("{key:?}") };
@@ -89,7 +91,7 @@ fn old_copies_stay_behind_and_a_write_beside_the_pool_is_named() {
     let lines = [&bench.source, &second].map(|it| format!("  - {}:1\n", it.address())).concat();
     let file =
         pool_file(&bench.settings.folder, &format!("a:\n  redis: true\n  servers:\n{lines}"));
-    let sources = pool_servers(&file, None, Char::Signed).expect("it is valid");
+    let sources = pool_servers(&file, PoolOptions::default()).expect("it is valid");
     let holder = |key: &str, owns: bool| {
         let is_it = |server: &&Server| server.owns(key.as_bytes()) == owns;
         Client::connect(&sources.iter().find(is_it).expect("there are two").address)

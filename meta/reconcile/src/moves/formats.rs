@@ -62,6 +62,11 @@ impl Converter {
         self.0.is_some()
     }
 
+    /// Whether the target survives the value of a module that it lacks.
+    pub(super) fn may_get_modules(self) -> bool {
+        self.0.is_none_or(|format| format >= REDIS_7)
+    }
+
     /// Changes a write to one that the target understands. `false` if there is none.
     fn convert(self, write: &mut Request) -> bool {
         let Some(format) = self.0 else { return true };
@@ -70,7 +75,7 @@ impl Converter {
             [name, _, _, dump, ..] if name == b"RESTORE" => {
                 let is_module =
                     payload::open(dump).is_some_and(|(kind, _)| kind.name() == "module");
-                let is_safe = !is_module || format >= REDIS_7;
+                let is_safe = !is_module || self.may_get_modules();
                 let Some(new) = rewrite::readable(format, dump).filter(|_| is_safe) else {
                     return false;
                 };

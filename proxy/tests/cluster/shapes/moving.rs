@@ -181,7 +181,9 @@ fn copy_under_writes(
     assert!(copy.wait().success(), "{}", copy.printed());
 }
 
-const LIBRARY: &str = "#!lua name=own\nredis.register_function('get', function(keys, args) return redis.call('GET', args[1]) end)";
+const LIBRARY: &str = "#!lua name=own\n\
+                       redis.register_function('get', \
+                       function(keys, args) return redis.call('GET', args[1]) end)";
 
 #[test]
 #[ignore = "runs in make test-full"]

@@ -43,7 +43,14 @@ fn is_common(command: &Request) -> bool {
     let is_any = |word: &Vec<u8>, all: &[&str]| {
         all.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
     };
-    is_any(&command[0], &NAMES) && !command.iter().any(|word| is_any(word, &NEWER))
+    // Options stand between the key and the id of an entry. MINID has an id too.
+    let is_entry = |[before, word]: &[Vec<u8>; 2]| {
+        word.contains(&b'-') && !is_any(before, &["MINID", "~", "="])
+    };
+    let pairs = command.windows(2).skip(1).filter_map(|pair| pair.first_chunk());
+    let mut options = pairs.take_while(|pair| !is_entry(pair)).map(|[_, word]| word);
+    let has_options = is_any(&command[0], &["XADD", "XTRIM"]);
+    is_any(&command[0], &NAMES) && !(has_options && options.any(|word| is_any(word, &NEWER)))
 }
 
 impl Stream {
@@ -136,4 +143,22 @@ fn set_counter(key: &[u8], group: Value) -> Option<Request> {
     let (name, id) = (fact("name")?.bytes()?, fact("last-delivered-id")?.bytes()?);
     let group = vec![key.to_vec(), name.to_vec(), id.to_vec()];
     Some([request(&["XGROUP", "SETID"]), group, request(&["ENTRIESREAD", &read])].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_options_of_a_command_can_be_too_new() {
+        for (line, expected) in [
+            ("XADD acked MAXLEN = 5 1-1 status acked", true),
+            ("XADD s MINID = 1-0 ACKED 2-1 f v", false),
+            ("XTRIM s MAXLEN 5 DELREF", false),
+            ("XACK s acked 1-1", true),
+            ("XDELEX s IDS 1 1-1", false),
+        ] {
+            assert_eq!(is_common(&request(&Vec::from_iter(line.split(' ')))), expected, "{line}");
+        }
+    }
 }

@@ -106,6 +106,8 @@ pub(super) struct Snapshot<C> {
     clock: (i64, Duration),
     /// The targets to which the deadlines of fields can go as they are.
     pub(super) same_clocks: BTreeSet<u32>,
+    /// The same for the values of modules.
+    pub(super) take_modules: BTreeSet<u32>,
     /// Whether parts list the keys that expire.
     pub(super) lists_expiries: bool,
     open: Option<Open>,
@@ -139,6 +141,7 @@ impl<C: Connection> Snapshot<C> {
             skipped: BTreeSet::new(),
             clock,
             same_clocks: BTreeSet::new(),
+            take_modules: BTreeSet::new(),
             lists_expiries: false,
             open: None,
             buffers: Buffers::default(),
@@ -197,10 +200,11 @@ impl<C: Connection> Snapshot<C> {
                         let group = destinations.of(database, key.name);
                         self.open = (group != 0 && !self.skipped.contains(&database))
                             .then(|| Open::new(&key, group, self.is_of_replica, age_s));
-                        if let Some(open) =
-                            self.open.as_mut().filter(|_| key.kind.has_field_times())
-                        {
-                            open.is_skipped |= !self.same_clocks.contains(&group);
+                        if let Some(open) = &mut self.open {
+                            let (kind, group) = (key.kind, &group);
+                            open.is_skipped |= kind.has_field_times()
+                                && !self.same_clocks.contains(group)
+                                || kind.name() == "module" && !self.take_modules.contains(group);
                         }
                         let Buffers { key: name, value, .. } = &mut self.buffers;
                         name.clear();

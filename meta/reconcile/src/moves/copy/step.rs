@@ -79,6 +79,8 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         if let Some(snapshot) = &mut self.snapshot {
             let even = self.lanes.iter().filter(|(_, lane)| lane.skew.is_zero());
             snapshot.same_clocks.extend(even.map(|(group, _)| *group));
+            let safe = self.lanes.iter().filter(|(_, lane)| lane.converter.may_get_modules());
+            snapshot.take_modules.extend(safe.map(|(group, _)| *group));
         }
         let writes =
             join_all(self.lanes.iter_mut().map(|(group, lane)| lane.send(began, *group, ends)));

@@ -1,15 +1,15 @@
 //! Asks a source for what its stream does not contain: the positions of keys in commands, and the
 //! current value of a key.
 
+mod values;
+
 use crate::census::Count;
-use crate::cluster::is_redirect;
 use crate::commands::Commands;
-use crate::expiry::now_ms;
 use crate::lane::{PATIENCE, PAUSE, Replies};
 use crate::server::Server;
 use crate::source::{Source, master_in, slots_in};
 use crate::wire::{self, Pipeline, VALUES_BYTES_MAX, good, scanned};
-use crate::write::{Item, passing};
+use crate::write::passing;
 use crate::{ImportError, Result};
 use codis_client::{Socket, Value};
 use codis_conventions::info::{Info, Replication, keyspace, part};
@@ -19,12 +19,8 @@ use std::io;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
-/// The memory for values that are read together. A single value may be larger.
-const READ_BYTES: usize = 16 << 20;
-/// The number of such keys in a transaction, and without one.
-const READ_KEYS: usize = 64;
-const PLAIN_KEYS: usize = 256;
-
+pub(crate) const LOST_MASTER: &str = "it has lost the connection to its master, whose last writes \
+                                      may be missing: connect it again, and continue with --resume";
 const NO_OFFSET: &str = "INFO has no replication offset";
 
 /// A second connection to a source.
@@ -43,16 +39,8 @@ pub(crate) struct Origin {
     is_cluster: Option<bool>,
     /// Its `evicted_keys` when [`Self::present`] was last called.
     evicted: Option<u64>,
-}
-
-/// A copy of a key at one moment.
-#[derive(Debug)]
-pub(crate) struct Copy {
-    pub(crate) item: Item,
-    /// How far the clock of the source is ahead of this machine's.
-    pub(crate) skew_ms: i64,
-    /// The replication offset of that moment. Changes of the key up to there are already in `item`.
-    pub(crate) offset: u64,
+    /// Its [identity](Self::identity) when it was known to have the data that was copied.
+    pub(crate) trusted: Option<String>,
 }
 
 /// The state of a source's stream.
@@ -84,6 +72,7 @@ impl Origin {
             keys: 1,
             is_cluster: None,
             evicted: None,
+            trusted: None,
         }
     }
 
@@ -211,7 +200,23 @@ impl Origin {
     pub(crate) async fn counts(&mut self) -> Result<Vec<(u64, Count)>> {
         let info = self.call(&[b"INFO", b"keyspace"]).await?.into_text();
         let copied = keyspace(&info).filter(|(database, _)| self.has(*database));
-        Ok(copied.map(|(database, counts)| (database, Count::parse(counts))).collect())
+        let counts =
+            Vec::from_iter(copied.map(|(database, counts)| (database, Count::parse(counts))));
+        if !counts.is_empty() || !self.source.history().is_empty() {
+            return Ok(counts);
+        }
+        // Without a snapshot, only a scan shows that it is empty. Some services shorten INFO.
+        match self.source.server().database.or(info.contains("# Keyspace").then_some(0)) {
+            Some(database) => Ok(vec![(database, Count::default())]),
+            None => Err(self
+                .failed("INFO does not list its databases: name each, as in redis://HOST:PORT/0")),
+        }
+    }
+
+    /// The databases that have keys, and are not copied.
+    pub(crate) async fn other_databases(&mut self) -> Result<Vec<u64>> {
+        let info = self.call(&[b"INFO", b"keyspace"]).await?.into_text();
+        Ok(keyspace(&info).map(|(database, _)| database).filter(|it| !self.has(*it)).collect())
     }
 
     /// Whether any key or field has a time to live.
@@ -245,13 +250,23 @@ impl Origin {
         })
     }
 
-    /// Identifies its process; empty if it does not tell.
-    pub(crate) async fn run_id(&mut self) -> Result<String> {
-        Ok(self.info(&[b"server"]).await?.process.run_id.unwrap_or_default())
+    /// Changes if it may have lost its data: with its process, and with the history of a replica.
+    pub(crate) async fn identity(&mut self) -> Result<String> {
+        Ok(identity(&self.info(&[]).await?))
     }
 
+    /// Whether it has the data that it had when it was last trusted. If not, a key that it lacks
+    /// may be lost instead of deleted.
+    pub(crate) async fn is_trusted(&mut self) -> Result<bool> {
+        Ok(Some(self.identity().await?) == self.trusted)
+    }
+
+    /// Fails if it is a replica that gets no writes.
     pub(crate) async fn is_replica(&mut self) -> Result<bool> {
-        Ok(self.info(&[b"replication"]).await?.replication.master().is_some())
+        match self.info(&[b"replication"]).await?.replication {
+            info if info.is_link_up == Some(false) => Err(self.failed(LOST_MASTER)),
+            info => Ok(info.master().is_some()),
+        }
     }
 
     pub(crate) async fn commands(&mut self) -> Result<Commands> {
@@ -285,7 +300,9 @@ impl Origin {
 
     /// The current state of the source's stream.
     pub(crate) async fn present(&mut self) -> Result<Present> {
-        let Info { process, replication, stats, .. } = self.info(&[]).await?;
+        let info = self.info(&[]).await?;
+        self.trusted = Some(identity(&info));
+        let Info { process, replication, stats, .. } = info;
         self.evicted = stats.evicted_keys;
         // Before Redis 4.0, the id is that of the process.
         let id = replication.id.clone().or(process.run_id).unwrap_or_default();
@@ -342,131 +359,11 @@ impl Origin {
         }
         Ok(is_cluster)
     }
-
-    /// Makes the next [`Self::copy`] assume that keys are large.
-    pub(crate) fn read_singly(&mut self) {
-        self.keys = 1;
-    }
-
-    /// Reads some of these keys, and removes them from the end of the list.
-    pub(crate) async fn copy(
-        &mut self,
-        database: u64,
-        keys: &mut Vec<Vec<u8>>,
-    ) -> Result<Vec<Copy>> {
-        let some = keys.split_off(keys.len().saturating_sub(self.keys));
-        let (copies, most) = match self.source.history().is_empty() {
-            _ if some.is_empty() => return Ok(Vec::new()),
-            true => (self.copy_plainly(database, some).await?, PLAIN_KEYS),
-            false => (self.copy_with_offsets(database, some).await?, READ_KEYS),
-        };
-        let payloads = copies.iter().filter_map(|copy| copy.item.payload.as_ref());
-        let size: usize = payloads.map(Vec::len).sum();
-        self.keys =
-            if size > READ_BYTES { (self.keys / 4).max(1) } else { (self.keys * 2).min(most) };
-        Ok(copies)
-    }
-
-    /// Without a link, offsets mean nothing.
-    async fn copy_plainly(&mut self, database: u64, keys: Vec<Vec<u8>>) -> Result<Vec<Copy>> {
-        let mut reads = Pipeline::of(&[b"TIME"]);
-        for key in &keys {
-            reads.add(&[b"DUMP", key]);
-            reads.add(&[b"PTTL", key]);
-        }
-        let replies = self.read(database, &reads).await?;
-        copied(keys.into_iter(), replies, 0).map_err(|why| self.failed(why))
-    }
-
-    async fn copy_with_offsets(&mut self, database: u64, some: Vec<Vec<u8>>) -> Result<Vec<Copy>> {
-        // In a cluster, a transaction may only have keys of one slot.
-        let at_once = if self.is_cluster().await? { 1 } else { some.len().max(1) };
-        let mut reads = Pipeline::default();
-        for keys in some.chunks(at_once) {
-            // A transaction, so that the offset matches the values.
-            reads.add(&[b"MULTI"]);
-            reads.add(&[b"TIME"]);
-            for key in keys {
-                reads.add(&[b"DUMP", key]);
-                reads.add(&[b"PTTL", key]);
-            }
-            reads.add(&[b"INFO", b"replication"]);
-            reads.add(&[b"EXEC"]);
-        }
-        let answers = loop {
-            let (address, answers) =
-                (self.source.server().address, self.read(database, &reads).await?);
-            let answers = Vec::from_iter(answers.into_iter().filter_map(Value::into_items));
-            // A server that was restarted has other data, or none.
-            let info =
-                |answer: &Vec<Value>| answer.last().and_then(Value::text).map(Replication::parse);
-            if answers.iter().filter_map(info).all(|info| self.source.is_continued_by(&info)) {
-                break answers;
-            }
-            if !self.source.fail_over(&address).await {
-                let since = "it was restarted, or got the data of another server".to_owned();
-                return Err(ImportError::Backlog { address, since });
-            }
-        };
-        let mut copies = Vec::with_capacity(some.len());
-        let mut names = some.into_iter();
-        for mut answer in answers {
-            let offset = answer.pop().and_then(|info| Replication::parse(info.text()?).offset);
-            let offset = offset.ok_or_else(|| self.failed(NO_OFFSET))?;
-            let read = copied(names.by_ref().take(at_once), answer, offset);
-            copies.extend(read.map_err(|why| self.failed(why))?);
-        }
-        Ok(copies)
-    }
-
-    /// Sends requests that read values.
-    async fn read(&mut self, database: u64, reads: &Pipeline) -> Replies {
-        self.expects_values = true;
-        let replies = self.ask(database, reads).await;
-        self.expects_values = false;
-        // The first error says more than the EXECABORT that follows it.
-        match replies?.into_iter().map(good).collect::<io::Result<Vec<Value>>>() {
-            Ok(replies) => Ok(replies),
-            Err(error) if is_redirect(&error.to_string()) => {
-                Err(ImportError::Resharded { address: self.source.server().address })
-            }
-            Err(error) => Err(self.failed(error)),
-        }
-    }
 }
 
-/// Parses the time, and each key's value and time to live.
-fn copied(
-    names: impl Iterator<Item = Vec<u8>>,
-    answers: Vec<Value>,
-    offset: u64,
-) -> io::Result<Vec<Copy>> {
-    let mut answers = answers.into_iter();
-    let source_ms = answers
-        .next()
-        .and_then(time_ms)
-        .ok_or_else(|| io::Error::other("it does not report its time"))?;
-    let skew_ms = source_ms.wrapping_sub(now_ms()).cast_signed();
-    let mut copies = Vec::new();
-    for name in names {
-        let dumped = good(answers.next().unwrap_or(Value::Nil))?;
-        let ttl_ms = answers.next().and_then(|ttl| ttl.integer());
-        // It may have expired between the two commands.
-        let dumped = dumped.into_bytes().filter(|_| ttl_ms != Some(-2));
-        let item = Item::dumped(
-            name,
-            dumped,
-            ttl_ms.and_then(|ttl| Some(source_ms + u64::try_from(ttl).ok()?)),
-        );
-        copies.push(Copy { item, skew_ms, offset });
-    }
-    Ok(copies)
-}
-
-fn time_ms(time: Value) -> Option<u64> {
-    let mut parts =
-        time.into_list().into_iter().filter_map(|part| part.integer()).map(i64::unsigned_abs);
-    Some(parts.next()? * 1000 + parts.next()? / 1000)
+fn identity(Info { process, replication, .. }: &Info) -> String {
+    let history = replication.master().and(replication.id.as_deref());
+    [process.run_id.as_deref(), history].map(Option::unwrap_or_default).concat()
 }
 
 /// The change that prevents a delay, from the names and values of `repl-diskless-sync*`.
