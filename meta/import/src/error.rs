@@ -128,8 +128,8 @@ pub enum ImportError {
     /// A source lacks keys, and may have lost its data.
     #[error(
         "the target differs in {}, and the source was restarted or replaced, so it may have lost \
-         them. If its data is right, delete them and continue with --resume. Adding --exact deletes \
-         every key that the source lacks, also those of other applications",
+         them. If its data is right, run it again with --exact. That deletes every key that the \
+         source lacks, also those of other applications",
         count(differences.count, "key")
     )]
     Replaced {

@@ -372,7 +372,10 @@ pub async fn import(
     // Continuing would not repair a difference, so a new import may replace this one.
     shared.state.lock().is_complete = matches!(
         verdict,
-        Ok(Outcome::Complete) | Err(ImportError::Differs { .. } | ImportError::Overlap { .. })
+        Ok(Outcome::Complete)
+            | Err(ImportError::Differs { .. }
+                | ImportError::Overlap { .. }
+                | ImportError::Replaced { .. })
     );
     save_state(&shared, settings)?;
     Ok(outcome.max(verdict?))

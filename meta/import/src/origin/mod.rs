@@ -185,7 +185,11 @@ impl Origin {
         for some in keys.chunks(1000) {
             let mut questions = Pipeline::default();
             some.iter().for_each(|key| questions.add(&[b"EXISTS", key]));
-            for reply in self.ask(database, &questions).await? {
+            let replies = match self.ask(database, &questions).await {
+                Err(_) if self.lacks(database).await? => return Ok(vec![false; keys.len()]),
+                replies => replies?,
+            };
+            for reply in replies {
                 found.push(match reply {
                     // Another node of its cluster has that slot.
                     Value::Error(error) if error.starts_with("MOVED ") => false,
@@ -194,6 +198,13 @@ impl Origin {
             }
         }
         Ok(found)
+    }
+
+    /// Whether it has no database of this number.
+    async fn lacks(&mut self, database: u64) -> Result<bool> {
+        let reply = self.ask_once(&[b"SELECT", database.to_string().as_bytes()]).await?;
+        let says = |why: &str| ["out of range", "cluster mode"].iter().any(|it| why.contains(it));
+        Ok(matches!(reply, Value::Error(why) if says(&why)))
     }
 
     /// The databases that are copied and have keys, with their counts.
@@ -250,7 +261,7 @@ impl Origin {
         })
     }
 
-    /// Changes if it may have lost its data: with its process, and with the history of a replica.
+    /// Its process, and its replication history.
     pub(crate) async fn identity(&mut self) -> Result<String> {
         Ok(identity(&self.info(&[]).await?))
     }
@@ -258,7 +269,12 @@ impl Origin {
     /// Whether it has the data that it had when it was last trusted. If not, a key that it lacks
     /// may be lost instead of deleted.
     pub(crate) async fn is_trusted(&mut self) -> Result<bool> {
-        Ok(Some(self.identity().await?) == self.trusted)
+        let Info { process, replication, .. } = self.info(&[]).await?;
+        let Some((run, history)) = self.trusted.as_ref().and_then(|it| it.split_once(' ')) else {
+            return Ok(false);
+        };
+        Ok(process.run_id.unwrap_or_default() == run
+            && (history.is_empty() || replication.has_followed(history)))
     }
 
     /// Fails if it is a replica that gets no writes.
@@ -332,7 +348,9 @@ impl Origin {
     /// Whether it has evicted keys since the end of the import. Reads can cause that.
     pub(crate) async fn has_evicted(&mut self) -> Result<bool> {
         let Some(before) = self.evicted else { return Ok(false) };
-        Ok(self.info(&[b"stats"]).await?.stats.evicted_keys.is_some_and(|now| now != before))
+        let now = self.info(&[b"stats"]).await?.stats.evicted_keys;
+        // A restart changes the count too.
+        Ok(now.is_some_and(|now| now != before) && self.is_trusted().await?)
     }
 
     /// The keys of a command according to the source; `None` if it cannot tell.
@@ -362,8 +380,7 @@ impl Origin {
 }
 
 fn identity(Info { process, replication, .. }: &Info) -> String {
-    let history = replication.master().and(replication.id.as_deref());
-    [process.run_id.as_deref(), history].map(Option::unwrap_or_default).concat()
+    [&process.run_id, &replication.id].map(|it| it.as_deref().unwrap_or_default()).join(" ")
 }
 
 /// The change that prevents a delay, from the names and values of `repl-diskless-sync*`.

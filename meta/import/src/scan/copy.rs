@@ -57,7 +57,12 @@ pub(crate) async fn copy_keys(
     mut keys: Vec<Vec<u8>>,
 ) -> Result<()> {
     while !keys.is_empty() {
-        let items = origin.copy(database, &mut keys).await?.into_iter().map(|it| it.item).collect();
+        let copies = origin.copy(database, &mut keys).await?;
+        let mut items = Vec::from_iter(copies.into_iter().map(|it| it.item));
+        // The source may have lost these keys. The end of the import names them then.
+        if items.iter().any(|it| it.payload.is_none()) && !origin.is_trusted().await? {
+            items.retain(|it| it.payload.is_some());
+        }
         write(lane, shared, shared.scope.database(database), items).await?;
     }
     Ok(())

@@ -96,6 +96,22 @@ fn a_replica_whose_master_is_gone_or_has_lost_its_keys_gives_no_verdict() {
 }
 
 #[test]
+fn a_notification_deletes_no_copy_after_the_source_has_got_another_history() {
+    let (bench, empty) = (hosted("EA"), Redis::start());
+    let (mut source, mut target) = bench.clients();
+    source.run("SET only 1");
+    let running = bench.start_live();
+    empty.client().run("CONFIG SET repl-diskless-sync-delay 0");
+    source.run(&format!("REPLICAOF 127.0.0.1 {}", empty.port()));
+    converges("it follows", || source.run("INFO").text().contains("link_status:up"));
+    source.pipeline(&["REPLICAOF NO ONE", "PUBLISH __keyevent@0__:set only", "SET later 1"]);
+    converges("the next key is copied", || target.run("EXISTS later") == Value::Integer(1));
+    let ended = bench.end(running);
+    assert!(matches!(ended, Err(ImportError::Replaced { .. })), "{ended:?}");
+    assert_eq!(target.run("GET only"), Value::bulk("1"));
+}
+
+#[test]
 fn changes_without_a_notification_arrive_too() {
     let bench = hosted("EA");
     let (mut source, mut target) = bench.clients();

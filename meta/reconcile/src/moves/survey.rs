@@ -188,7 +188,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let mut source = self.open(&plan.source).await?;
         let mut link = self.open(target).await?;
         source.refuse_same_server(&mut link).await?;
-        if source.release != link.release && self.hosts.is_v1 {
+        // Nothing is converted by MIGRATE, or for the servers of Codis 3.2.
+        if source.release != link.release && (self.hosts.is_v1 || !link.abilities.restores_usage) {
             Self::try_dump(&mut source, &mut link).await?;
         }
         self.bring_functions(&mut source, &mut link, target.group).await
@@ -287,7 +288,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         Ok((inside, rules.await?.ok_or(Trouble::Stale)?))
     }
 
-    /// Makes the target read a value that the source has written: MIGRATE converts nothing.
+    /// Makes the target read a value that the source has written.
     async fn try_dump(
         source: &mut Link<N::Connection>,
         target: &mut Link<N::Connection>,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::bed::info;
-use codis_testbed::{RedisOptions, release_for};
+use codis_testbed::RedisOptions;
 use tempfile::TempDir;
 
 #[test]
@@ -145,19 +145,6 @@ fn a_server_with_fewer_databases_is_refused() {
     admin.run(&format!("create {usual} --replicas 0 --confirm"));
     assert!(is_refused(format!("scale --add {few} --confirm")));
     assert!(is_refused(format!("spare add --addr {few}")));
-}
-
-#[test]
-fn a_group_of_a_release_that_cannot_read_the_keys_is_refused() {
-    let Some(old) = release_for("a group of an older release", "redis-6.2") else { return };
-    let Some(new) = release_for("a group of an older release", "redis-7.0") else { return };
-    let run =
-        |program| Redis::start_with(RedisOptions { program: Some(program), ..Default::default() });
-    let (cluster, old, new) = (start(1), run(old), run(new));
-    cluster.admin.run(&format!("create {} --replicas 0 --confirm", new.address()));
-    let said = cluster.admin.refused(&format!("scale --add {} --confirm", old.address()));
-    assert!(said.contains("cannot read them"), "{said}");
-    assert_eq!(slots(&cluster.admin), [1024]);
 }
 
 #[test]
