@@ -846,6 +846,11 @@ table! { (Severity, Effect, Remedy);
     LossExpires { loss } Note None AcknowledgeLoss
         "this report ends after a day, or when you run `codis-admin loss acknowledge --id {loss}`"
         "此报告将在一天后消失，也可运行 `codis-admin loss acknowledge --id {loss}` 将其关闭";
+    LossHoldsStandby { loss } Note None AcknowledgeLoss
+        "the standby may have the only copy of these writes, and keeps its last moment. It discards \
+         them when you run `codis-admin loss acknowledge --id {loss}`"
+        "备用站点可能持有这些写入的唯一副本，因此停留在最后的时刻。运行 \
+         `codis-admin loss acknowledge --id {loss}` 后，它将丢弃这些写入";
 
     // Slots and their moves.
     SlotsOffline { count, first } Outage Errors AssignSlots

@@ -166,6 +166,8 @@ table! { ();
     ReadsServed { servers } "the standby's reads go to {servers}" "备用站点的读请求发往 {servers}";
     CommandsSkipped { server } "{server} has skipped commands of the primary" "{server} 跳过了主站点的命令";
     CopiedAgain { server } "{server} is empty, and is copied again" "{server} 已清空，将重新复制";
+    StandbyHeld { loss } "the standby keeps the writes of the loss {loss}"
+        "备用站点保留数据丢失 {loss} 涉及的写入";
     SwitchoverBegun {} "writes stop for a switchover" "写入因站点切换而停止";
     SwitchoverAborted { reason } "the switchover is rolled back: {reason}" "站点切换已回滚：{reason}";
     PrimaryYielded {} "the product becomes the standby" "产品转为备用站点";

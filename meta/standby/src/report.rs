@@ -9,6 +9,7 @@ use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
 use codis_proto::standby::v1::demand::Progress;
 use codis_raft::node::unix_ms;
+use codis_state::compatibility::Compatibility;
 use codis_state::pairing::{self, messages, settings};
 use codis_state::placement_rules::groups_with_slots;
 use codis_state::ranges;
@@ -107,6 +108,7 @@ impl Standby {
         let servers = state.groups.get(&group).into_iter().flat_map(|group| &group.servers);
         servers.map(|it| &it.address).filter(|it| in_step.contains_key(*it)).eq([address])
             && pairing::owners(state).contains(&group)
+            && Compatibility::of(state).guards_copies_of_standby()
             && self.status(state).is_some_and(|status| !status.connected)
     }
 

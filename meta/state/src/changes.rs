@@ -357,6 +357,7 @@ fn paired(change: &pb::PairingChange) -> Phrase {
             phrase!(CommandsSkipped { server: it.address })
         }
         Some(Step::Incomplete(it)) => phrase!(CopiedAgain { server: it.address }),
+        Some(Step::Hold(loss)) => phrase!(StandbyHeld { loss }),
         Some(Step::BeginYield(_)) => phrase!(SwitchoverBegun {}),
         Some(Step::AbortYield(reason)) => phrase!(SwitchoverAborted { reason }),
         Some(Step::EndYield(_)) => phrase!(PrimaryYielded {}),

@@ -197,6 +197,12 @@ rows! {
         "`write_acks`, `script_keys`, and notifications of keys and maintenance, at a standby"
         "they are its own, and `status` names differences"
         "they follow the primary, and cannot be changed at the standby";
+    /// Whether a standby's lack of servers is a warning, and its last copy is protected.
+    guards_copies_of_standby: bool = false, since V6 true,
+        "a group of a standby with too few servers"
+        "too few for `write_acks` are a note in `status`, and `group del` removes its last copy"
+        "too few for `write_acks` fail `status --check`, and removing its last copy needs `--force` \
+         while the link is down";
     /// Whether the Helm chart refuses downtime, prunes, and waits for the product.
     is_chart_strict: bool = false, since V5 true,
         "the Helm chart"

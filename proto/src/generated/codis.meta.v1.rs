@@ -268,6 +268,10 @@ pub struct Pairing {
     /// of them had a cluster version before 6 when they were paired.
     #[prost(uint64, tag = "15")]
     pub id: u64,
+    /// At a primary: large losses that left `State.losses` before they were known to hold the standby
+    /// back. It may still have their writes. Oldest first. Since cluster version 6.
+    #[prost(message, repeated, tag = "16")]
+    pub unlisted_losses: ::prost::alloc::vec::Vec<DataLoss>,
 }
 /// Nested message and enum types in `Pairing`.
 pub mod pairing {
@@ -555,6 +559,9 @@ pub struct DataLoss {
     /// The tick in the data with which the group has gone on; 0 for none. Since cluster version 6.
     #[prost(uint64, tag = "13")]
     pub tick: u64,
+    /// The standby keeps its moment because of it, until it is acknowledged. Since cluster version 6.
+    #[prost(bool, tag = "14")]
+    pub holds_standby: bool,
 }
 /// Nested message and enum types in `DataLoss`.
 pub mod data_loss {
@@ -2735,7 +2742,7 @@ pub struct PairingChange {
     pub pairing_id: u64,
     #[prost(
         oneof = "pairing_change::Step",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15"
     )]
     pub step: ::core::option::Option<pairing_change::Step>,
 }
@@ -2894,6 +2901,9 @@ pub mod pairing_change {
         Promoted(Promoted),
         #[prost(message, tag = "13")]
         Incomplete(Incomplete),
+        /// At a primary: the id of a loss that holds the standby back. Since cluster version 6.
+        #[prost(uint64, tag = "15")]
+        Hold(u64),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -13,7 +13,7 @@ pub(crate) enum LossCommand {
     /// List the losses that nobody has acknowledged
     #[command(after_help = "Example:\n  codis-admin loss list")]
     List,
-    /// Remove losses from the list and from `status`; no data changes
+    /// Remove losses from the list and from `status`; a standby that they hold back goes on
     #[command(
         group = ArgGroup::new("which").required(true),
         after_help = "Examples:\n  codis-admin loss acknowledge --id 3\n  \
@@ -47,6 +47,13 @@ impl Session {
         ids.extend(chosen.map(|loss| loss.id));
         if ids.is_empty() {
             return self.changed("there is no loss to acknowledge", &api::Changed::default());
+        }
+        for loss in listed.losses.iter().filter(|loss| loss.holds_standby && ids.contains(&loss.id))
+        {
+            eprintln!(
+                "note: the standby now discards the writes that group {} has lacked since the loss {}",
+                loss.group, loss.id
+            );
         }
         let change = meta::command::Change::LossesAcknowledge(meta::LossesAcknowledge { ids });
         self.make(change, Wait { no_wait: true }).await

@@ -17,7 +17,12 @@ pub(crate) fn losses(losses: &[meta::DataLoss]) -> String {
         };
         let id = if loss.id == 0 { "-".to_owned() } else { loss.id.to_string() };
         let keys = loss.keys.map_or("-".to_owned(), |it| format!("{} -> {}", it.before, it.after));
-        let until = if loss.expires { "for a day" } else { "until acknowledged" }.to_owned();
+        let until = match loss.expires {
+            _ if loss.holds_standby => "until acknowledged; holds the standby back",
+            true => "for a day",
+            false => "until acknowledged",
+        }
+        .to_owned();
         let (time, group) = (time_text(loss.unix_ms), loss.group.to_string());
         table.add_row([id, time, group, cause, extent(loss), keys, until]);
     }

@@ -1,11 +1,12 @@
 //! What a standby's leader reports, to operators and to the primary.
 
 use codis_conventions::text::count;
-use codis_problems::{Code, Problem, problem};
+use codis_problems::{Code, Problem, Severity, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::demand::Progress;
 use codis_reconcile::standby::{Condition, Facts, Misfit, servers_of, shortfall};
+use codis_state::compatibility::Compatibility;
 use codis_state::pairing::{self, settings};
 use codis_state::settings::write_acks;
 
@@ -136,8 +137,11 @@ impl Session {
             let usable = model.in_step(state, group.id).filter(|(_, it)| it.takes_data()).count();
             let count = if is_known { usable } else { group.servers.len() }.saturating_sub(1);
             let (group, wanted) = (group.id, write_acks(state, group) as usize);
-            let lacks = || problem!(StandbyLacksReplicas { group, count, wanted });
-            status.problems.extend((count < wanted).then(lacks));
+            let mut lacks = problem!(StandbyLacksReplicas { group, count, wanted });
+            if !Compatibility::of(state).guards_copies_of_standby() {
+                lacks.set_severity(Severity::Note);
+            }
+            status.problems.extend((count < wanted).then_some(lacks));
         }
         let schedule = state.backups.iter().filter_map(|backups| backups.schedule.as_ref());
         let primary = model.journal.primary_settings.as_ref();

@@ -275,7 +275,8 @@ impl Feed {
         }
         let last = self.moment.lock().clone();
         if let Some(moment) = last {
-            history::check_drained(&state, &moment, |group| others.contains_key(&group))?;
+            let loss = history::loss_of_drained(&state, &moment, |id| others.contains_key(&id));
+            history::hold_for(&self.context, loss).await?;
         }
         let cut = cut_after(&self.context.product, unix_ms().saturating_sub(CUT_LEAD_MS)).await?;
         let after = self.context.read().await?;

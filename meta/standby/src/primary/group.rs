@@ -71,7 +71,9 @@ impl<'a> Sender<'a> {
         let (context, group) = (&self.feed.context, self.want.group);
         let (master, info) = recording::connect(context, &self.state, group).await?;
         if let Some(held) = self.held.as_ref().filter(|_| !pairing::is_standby(&self.state)) {
-            history::check(&*context.read().await?, group, &info, held)?;
+            let state = context.read().await?;
+            let loss = history::loss_in_history(&state, group, &info, held);
+            history::hold_for(context, loss).await?;
         }
         Ok((master, info))
     }

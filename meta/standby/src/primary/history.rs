@@ -3,14 +3,16 @@
 //!
 //! After a restart or a failover, a master has a new history. The standby follows it if it contains
 //! the standby's position, or lacks no more than a failover may lose. Otherwise the standby keeps
-//! its moment until an operator has acknowledged the loss.
+//! its moment. The state records that, and an operator can then acknowledge the loss.
 
 use codis_conventions::info::Replication;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::demand::Held;
-use codis_state::losses;
+use codis_state::{losses, version};
 use pb::data_loss::Extent;
+use pb::pairing_change::Step;
 
+use crate::context::Context;
 use crate::{Result, StandbyError};
 
 /// What a standby has of a group if it has said only its moment.
@@ -30,14 +32,23 @@ fn rules(state: &pb::State) -> &[pb::PlacementRule] {
     state.placement.as_ref().map_or(&[], |placement| &placement.rules)
 }
 
-/// Refuses to give a standby the history of a group's master, if that would cost it writes.
-pub(super) fn check(
-    state: &pb::State,
+/// Refuses to go on if there is a loss, after the state has recorded that it holds the standby.
+pub(super) async fn hold_for(context: &Context, loss: Option<&pb::DataLoss>) -> Result<()> {
+    let Some(loss) = loss else { return Ok(()) };
+    if !loss.holds_standby && context.state().version >= version::V6 {
+        context.step(Step::Hold(loss.id)).await?;
+    }
+    Err(StandbyError::WritesLost(loss.group))
+}
+
+/// The newest loss by which the history of a group's master would cost a standby writes.
+pub(super) fn loss_in_history<'a>(
+    state: &'a pb::State,
     group: u32,
     master: &Replication,
     held: &Held,
-) -> Result<()> {
-    let Some(moment) = &held.moment else { return Ok(()) };
+) -> Option<&'a pb::DataLoss> {
+    let moment = held.moment.as_ref()?;
     // The standby has keys that have moved here since in other groups, at other positions.
     let has_same_keys = held.rules == rules(state)
         && slots_of(state, group).all(|slot| held.slots.binary_search(&slot).is_ok());
@@ -45,41 +56,39 @@ pub(super) fn check(
         let mut histories = [master.position(), master.former_position()].into_iter().flatten();
         histories.find(|history| history.id == own.replication_id).map(|it| it.offset >= own.offset)
     });
-    let costs_writes = |loss: &pb::DataLoss| {
+    let costs_writes = |loss: &&pb::DataLoss| {
         // A master remembers only two ids, and none that it had before it loaded an append-only
         // file. But its data has a tick.
         let has_tick = moment.ticks.get(&group).is_some_and(|tick| loss.tick >= *tick);
         let has_moment = has_same_keys && (shared == Some(true) || has_tick);
-        let may_be_large = !losses::is_ordinary(loss) || loss.omitted > 0;
         // An offset also counts the commands that a replica has skipped. But without an id, that
         // may have been long before the moment.
         let has_holes = loss.extent() == Extent::SkippedCommands && moment.loss_id_last.is_some();
-        has_holes || may_be_large && !has_moment
+        has_holes || !has_moment
     };
-    match later_losses(state, moment).filter(|loss| loss.group == group).any(costs_writes) {
-        true => Err(StandbyError::WritesLost(group)),
-        false => Ok(()),
-    }
+    let own = later_losses(state, moment).filter(|loss| loss.group == group);
+    own.filter(costs_writes).max_by_key(|loss| loss.id)
 }
 
-/// Refuses moments that would move a standby's slots away from a group which has lost writes, and
-/// has been drained since. A group that `is_sent` has passed [`check`].
-pub(super) fn check_drained(
-    state: &pb::State,
+/// The newest loss of a group that has been drained since. Later moments would move the standby's
+/// slots away from its writes. A group that `is_sent` has no [`loss_in_history`].
+pub(super) fn loss_of_drained<'a>(
+    state: &'a pb::State,
     moment: &pb::Moment,
     is_sent: impl Fn(u32) -> bool,
-) -> Result<()> {
-    let large = later_losses(state, moment).filter(|loss| !losses::is_ordinary(loss));
-    let mut groups = large.map(|loss| loss.group).filter(|it| moment.positions.contains_key(it));
-    let drained = groups.find(|group| !is_sent(*group) && slots_of(state, *group).next().is_none());
-    drained.map_or(Ok(()), |group| Err(StandbyError::WritesLost(group)))
+) -> Option<&'a pb::DataLoss> {
+    let is_drained = |group: u32| !is_sent(group) && slots_of(state, group).next().is_none();
+    later_losses(state, moment)
+        .filter(|loss| moment.positions.contains_key(&loss.group) && is_drained(loss.group))
+        .max_by_key(|loss| loss.id)
 }
 
 fn later_losses<'a>(
     state: &'a pb::State,
-    moment: &'a pb::Moment,
-) -> impl Iterator<Item = &'a pb::DataLoss> {
-    state.losses.iter().filter(|loss| Some(loss.id) > moment.loss_id_last)
+    moment: &pb::Moment,
+) -> impl Iterator<Item = &'a pb::DataLoss> + use<'a> {
+    let known = moment.loss_id_last;
+    losses::of_standby(state).filter(move |loss| Some(loss.id) > known)
 }
 
 #[cfg(test)]
@@ -99,7 +108,8 @@ mod tests {
         let held = Held { moment, slots: slots.to_vec(), rules: Vec::new() };
         let info =
             format!("# Replication role:master master_replid:b master_repl_offset:500 {master}");
-        check(&state, 1, &Info::parse(&info.replace(' ', "\r\n")).replication, &held).is_err()
+        let master = Info::parse(&info.replace(' ', "\r\n")).replication;
+        loss_in_history(&state, 1, &master, &held).is_some()
     }
 
     fn loss(extent: Extent, lag_ms: u64, tick: u64) -> pb::DataLoss {
@@ -116,7 +126,6 @@ mod tests {
             (loss(Extent::Seconds, 9000, 0), CONTAINS, false),
             (loss(Extent::Seconds, 1000, 0), LACKS, false),
             (loss(Extent::LastSecond, 0, 0), "", false),
-            (pb::DataLoss { omitted: 1, ..loss(Extent::LastSecond, 0, 0) }, "", true),
             (loss(Extent::All, 0, 0), "", true),
             (loss(Extent::Unknown, 0, 6), "", true),
             (loss(Extent::Unknown, 0, 7), "", false),

@@ -73,7 +73,8 @@ impl Standby {
             let (now, moment) = (context.state(), caller.moment.clone().unwrap_or_default());
             for (group, (master, _)) in owners.into_iter().zip(masters) {
                 let held = history::held_at(&now, group, moment.clone());
-                history::check(&now, group, &master.info.replication, &held)?;
+                let loss = history::loss_in_history(&now, group, &master.info.replication, &held);
+                history::hold_for(context, loss).await?;
             }
             context.change(change).await?;
         }

@@ -20,7 +20,7 @@ use crate::address::{self, Kind};
 use crate::limits::NAME_BYTES_MAX;
 use crate::operations::{self, Scope, Wanted};
 use crate::refusal::Refusal;
-use crate::{groups, identity, sync, text, version};
+use crate::{groups, identity, losses, sync, text, version};
 
 pub use mirror::{held, layout_of, owners};
 pub(crate) use mirror::{is_changing, lose_reader};
@@ -131,6 +131,10 @@ pub(crate) fn change(data: &mut pb::State, change: &pb::PairingChange) -> Result
         Step::Release(step) => mirror::release(data, step),
         Step::Serve(step) => mirror::serve(data, step),
         Step::Incomplete(step) => mirror::note_incomplete(data, step),
+        Step::Hold(loss) => {
+            role.need(&[Phase::Primary, Phase::Yielding], "only a primary holds a standby back")?;
+            losses::hold_standby(data, *loss)
+        }
         Step::BeginYield(_) => {
             let role = role.after(Event::BeginYield { id })?;
             admit_switchover(data)?;

@@ -1,10 +1,12 @@
 use crate::changes::{CLUSTER, assign, sync};
 use crate::cluster::{Cluster, address};
 use codis_proto::meta::v1 as pb;
+use codis_state::losses;
 use codis_state::pairing::{access, layout_of, phase};
 use fastrand::Rng;
 use pb::RefusalCode as Code;
 use pb::command::Change;
+use pb::data_loss::Extent;
 use pb::pairing::Phase;
 use pb::pairing_change::{Empty, Follow, Heard, Incomplete, Promote, Promoted};
 use pb::pairing_change::{Release, Serve, Staff, Step};
@@ -53,7 +55,7 @@ pub(crate) fn draw(rng: &mut Rng, data: &pb::State) -> Change {
     let known = data.pairing.clone().unwrap_or_default();
     let [one, other] = [(); 2].map(|()| format!("10.0.0.{}:6379", rng.u8(1..14)));
     let runs = |address: String| [(address, "run".to_owned())].into();
-    step(match rng.u8(..14) {
+    step(match rng.u8(..15) {
         0 => Step::Follow(Follow { peer: Some(peer()), ..Default::default() }),
         1 => Step::Accept(peer()),
         2 => Step::Forget(Empty {}),
@@ -74,6 +76,7 @@ pub(crate) fn draw(rng: &mut Rng, data: &pb::State) -> Change {
         10 if rng.bool() => Step::AbortYield("why".to_owned()),
         10 | 11 => Step::EndYield(moment(&[(1, 1)])),
         12 => Step::Promote(Promote { is_partial: rng.bool() }),
+        13 => Step::Hold(rng.u64(..=data.loss_id_last)),
         _ => {
             let (outdated, masters, replicas) = (vec![one.clone()], runs(one), runs(other));
             Step::Promoted(Promoted { masters, replicas, outdated, ..Default::default() })
@@ -205,17 +208,75 @@ fn a_standby_takes_the_settings_that_applications_notice_unless_it_is_of_release
     }
 }
 
+/// Records a loss of group 1, which is a cache.
+fn lose(cluster: &mut Cluster, extent: Extent, tick: u64) {
+    let (server, extent) = (address(1, 1), extent.into());
+    let loss = pb::DataLoss { group: 1, server, extent, tick, expires: true, ..Default::default() };
+    let run_id = format!("run{}", cluster.state.data().loss_id_last);
+    let restart = pb::MasterRestarted { loss: Some(loss), run_id, has_all_data: false };
+    cluster.ok(Change::MasterRestarted(restart));
+}
+
+fn acknowledge(cluster: &mut Cluster, ids: &[u64]) {
+    cluster.ok(Change::LossesAcknowledge(pb::LossesAcknowledge { ids: ids.to_vec() }));
+}
+
+/// The ids of the listed losses, and of those that may hold the standby back.
+fn loss_ids(cluster: &Cluster) -> [Vec<u64>; 2] {
+    let data = cluster.state.data();
+    let mut of_standby = Vec::from_iter(losses::of_standby(data).map(|loss| loss.id));
+    of_standby.sort_unstable();
+    [data.losses.iter().map(|loss| loss.id).collect(), of_standby]
+}
+
 #[test]
-fn the_loss_of_a_cache_outlasts_a_day_only_beside_a_standby() {
-    for (mut cluster, expected) in [(Cluster::with_groups(3), 0), (primary(), 1)] {
-        let (server, extent) = (address(1, 1), pb::data_loss::Extent::All.into());
-        let loss =
-            Some(pb::DataLoss { group: 1, server, extent, expires: true, ..Default::default() });
-        let restart = pb::MasterRestarted { loss, run_id: "run".into(), has_all_data: false };
-        cluster.ok(Change::MasterRestarted(restart));
-        for hours in 1..=30 {
-            cluster.ok(Change::HourPassed(pb::HourPassed { hours }));
+fn an_acknowledgement_releases_only_a_standby_that_was_known_to_be_held() {
+    let mut cluster = primary();
+    (0..3).for_each(|_| lose(&mut cluster, Extent::All, 0));
+    acknowledge(&mut cluster, &[1, 2, 3]);
+    acknowledge(&mut cluster, &[1, 2, 3]);
+    assert_eq!(loss_ids(&cluster), [vec![], vec![1, 2, 3]]);
+    cluster.ok(step(Step::Hold(2)));
+    assert_eq!(loss_ids(&cluster), [vec![2], vec![1, 2, 3]]);
+    acknowledge(&mut cluster, &[2]);
+    cluster.ok(step(Step::Hold(2)));
+    assert_eq!(loss_ids(&cluster), [vec![], vec![3]]);
+}
+
+#[test]
+fn no_clock_releases_a_standby() {
+    let mut cluster = primary();
+    (0..2).for_each(|_| lose(&mut cluster, Extent::All, 0));
+    cluster.ok(step(Step::Hold(1)));
+    for hours in 1..=30 {
+        cluster.ok(Change::HourPassed(pb::HourPassed { hours }));
+    }
+    assert_eq!(loss_ids(&cluster), [vec![1], vec![1, 2]]);
+    cluster.ok(step(Step::Forget(Empty {})));
+    cluster.ok(Change::HourPassed(pb::HourPassed { hours: 31 }));
+    assert!(loss_ids(&cluster).iter().all(Vec::is_empty));
+}
+
+#[test]
+fn losses_that_find_no_room_still_hold_back_each_standby_that_they_would_have() {
+    let mut rng = Rng::with_seed(1);
+    let (mut cluster, mut all) = (primary(), Vec::new());
+    for id in 1..=80 {
+        let extent = rng.choice([Extent::All, Extent::Unknown, Extent::SkippedCommands]);
+        lose(&mut cluster, extent.expect("there is a choice"), rng.u64(..1000));
+        all.extend(cluster.state.data().losses.last().cloned());
+        match rng.u8(..4) {
+            0 => acknowledge(&mut cluster, &[id]),
+            1 => drop(cluster.ok(step(Step::Hold(id)))),
+            _ => {}
         }
-        assert_eq!(cluster.state.data().losses.len(), expected);
+        let kept = Vec::from_iter(losses::of_standby(cluster.state.data()));
+        assert!(kept.len() <= 2 * losses::LISTED_MAX);
+        for loss in &all {
+            let later = || kept.iter().filter(|other| other.id >= loss.id);
+            assert!(later().any(|other| other.tick <= loss.tick), "{loss:?}");
+            let has_holes = |loss: &pb::DataLoss| loss.extent() == Extent::SkippedCommands;
+            assert!(!has_holes(loss) || later().any(|other| has_holes(other)), "{loss:?}");
+        }
     }
 }

@@ -64,6 +64,33 @@ fn draining_a_group_that_has_lost_its_keys_does_not_take_them_from_the_standby()
 
 #[test]
 #[ignore = "runs in make test-full"]
+fn a_loss_that_is_acknowledged_while_the_link_is_cut_returns_to_hold_the_standby() {
+    let mut sites = Sites::following([1, 1]);
+    write_all(&sites.west, "old");
+    catch_up(&sites.east);
+    let kept = contents(&sites.east);
+    sites.cut(true);
+    let west = &mut sites.west;
+    west.servers[0].iter_mut().for_each(Redis::kill);
+    west.servers[0].iter_mut().for_each(Redis::restart);
+    write_all(west, "new");
+    assert!(!west.state().losses.is_empty());
+    west.admin.run("loss acknowledge --all");
+    assert!(west.admin.run("loss list").contains("no loss is listed"));
+    west.group.members[0].kill();
+    west.group.members[0].restart();
+    sites.cut(false);
+    let Sites { west, east, .. } = &mut sites;
+    eventually("it says why", || status(east).to_string().contains("loss acknowledge --gid 1"));
+    assert_eq!(contents(east), kept);
+    assert!(west.admin.run("status").contains("may have the only copy of these writes"));
+    west.admin.run("loss acknowledge --gid 1");
+    catch_up(east);
+    assert_eq!(contents(east), contents(west));
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
 fn a_loss_of_writes_that_the_standby_never_had_does_not_stop_it() {
     let mut sites = Sites::following([1, 1]);
     write_all(&sites.west, "old");
@@ -81,6 +108,7 @@ fn a_loss_of_writes_that_the_standby_never_had_does_not_stop_it() {
     restart_from(west, &files);
     write_all(west, "new");
     assert!(west.state().losses.iter().any(codis_state::losses::is_certain));
+    west.admin.run("loss acknowledge --all");
     sites.cut(false);
     catch_up(&sites.east);
     assert_eq!(contents(&sites.east), contents(&sites.west));

@@ -56,3 +56,26 @@ fn a_standby_that_could_confirm_no_write_does_not_take_over() {
     assert!(east.admin.refused("standby switchover --confirm").contains("could confirm no write"));
     assert_eq!(client(west).run("SET a 1"), Value::ok());
 }
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn only_a_new_standby_guards_its_last_copy() {
+    let mut sites = Sites::following([1, 1]);
+    sites.west.admin.run("config set write_acks=1");
+    eventually("it has the setting", || sites.east.state().settings.contains_key("write_acks"));
+    sites.cut(true);
+    let east = &mut sites.east;
+    eventually("it is cut off", || status(east)["connected"] != true);
+    east.servers[0][1].kill();
+    let severity = || {
+        let problems = status(east)["problems"].as_array().cloned()?;
+        let lacks = problems.into_iter().find(|it| it["code"] == "StandbyLacksReplicas")?;
+        Some(lacks["severity"].to_string())
+    };
+    eventually("it warns", || severity().is_some_and(|it| it.contains("RISK")));
+    let remove = format!("group del --gid 1 --addr {} --confirm", east.servers[0][0].address());
+    assert!(east.admin.refused(&remove).contains("only copy"));
+    east.admin.run("config set compatibility=0.5 --confirm");
+    assert!(severity().is_some_and(|it| it.contains("NOTE")));
+    east.admin.run(&remove);
+}

@@ -71,6 +71,7 @@ pub(super) fn of(loss: &pb::DataLoss, data: &pb::State, has_old_master: bool) ->
         counted.map(|pb::KeyCounts { before, after }| problem!(LossOfKeys { before, after })),
         (loss.omitted > 0).then(|| problem!(LossesOmitted { group, count: loss.omitted })),
         (loss.id > 0).then(|| match loss.expires {
+            _ if loss.holds_standby => problem!(LossHoldsStandby { loss: loss.id }),
             true => problem!(LossExpires { loss: loss.id }),
             false => problem!(LossUnacknowledged { loss: loss.id }),
         }),

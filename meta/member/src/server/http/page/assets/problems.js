@@ -42,11 +42,15 @@ const showView = (name) => shower(t('Show'), () => { location.hash = `#/${name}`
 const showServer = ({ subject: { gid, server } }) =>
   shower(t('Show server'), () => openServer(String(gid), server));
 
-/** @param {string} id */
-function acknowledgeLoss(id) {
+/**
+ * @param {string} id
+ * @param {boolean} holdsStandby
+ */
+function acknowledgeLoss(id, holdsStandby) {
   ask({
     title: t('Acknowledge the loss {0}', id), action: t('Acknowledge'),
-    text: t('The report goes away for all operators. No data changes.'),
+    text: holdsStandby ? t('The standby discards these writes. It may have their only copy.')
+      : t('The report goes away for all operators. No data changes.'),
     run: async () => report(t('The loss {0} is acknowledged.', id),
       await make('losses_acknowledge', { ids: [id] })),
   });
@@ -77,7 +81,8 @@ const STEPS = {
   REMEDY_REMOVE_SERVER: ({ subject: { gid, server } }) =>
     fixer(t('Take out…'), () => takeOut(gid, server)),
   REMEDY_ACKNOWLEDGE_LOSS: (problem) =>
-    fixer(t('Acknowledge…'), () => acknowledgeLoss(problem.arguments.loss)),
+    fixer(t('Acknowledge…'),
+      () => acknowledgeLoss(problem.arguments.loss, problem.code === 'LossHoldsStandby')),
   REMEDY_ACKNOWLEDGE_RISK: (problem) =>
     fixer(t('Acknowledge…'), () => acknowledgeRisk(problem.arguments.code)),
   REMEDY_WIPE_SERVER: (problem) => fixer(t('Wipe…'), () => wipeSpare(problem)),
