@@ -808,6 +808,10 @@ table! { (Severity, Effect, Remedy);
         "the failover of group {group} at {time} may have lost writes: it is unknown how far the replica was behind \
          {server}"
         "组 {group} 于 {time} 的故障转移可能丢失了写入：无法得知从节点落后 {server} 多少";
+    LossesUnrecorded { time } Risk DataLoss None
+        "a master does not continue the standby's data. It may have lost writes before {time}, when the metadata was \
+         restored or the standby was accepted again"
+        "有主节点未能延续备用站点的数据。它可能在 {time} 之前丢失了写入，当时元数据被恢复或备用站点被重新接受";
     PromotedEmpty { server, group, time, previous, keys } Risk DataLoss CheckGroup
         "{server} became the master of group {group} at {time} without any of the {keys} keys of {previous}. Restore \
          a backup if you need them"

@@ -62,7 +62,7 @@ table! { ();
     MasterReturned { server, group }
         "the master {server} of group {group} was restarted with all its data"
         "组 {group} 的主节点 {server} 已重启，数据完整";
-    LossesAcknowledged { ids } "the loss {ids} is acknowledged" "已确认数据丢失 {ids}";
+    LossesAcknowledged { ids } "these losses are acknowledged: {ids}" "已确认数据丢失 {ids}";
     RiskAccepted { code } "the risk {code} is acknowledged for all groups" "已为所有组确认风险 {code}";
     RiskAcceptedFor { code, group }
         "the risk {code} is acknowledged for group {group}" "已为组 {group} 确认风险 {code}";
@@ -168,6 +168,7 @@ table! { ();
     CopiedAgain { server } "{server} is empty, and is copied again" "{server} 已清空，将重新复制";
     StandbyHeld { loss } "the standby keeps the writes of the loss {loss}"
         "备用站点保留数据丢失 {loss} 涉及的写入";
+    StandbyGoesOn {} "no loss holds the standby back any more" "已没有数据丢失阻止备用站点继续";
     SwitchoverBegun {} "writes stop for a switchover" "写入因站点切换而停止";
     SwitchoverAborted { reason } "the switchover is rolled back: {reason}" "站点切换已回滚：{reason}";
     PrimaryYielded {} "the product becomes the standby" "产品转为备用站点";

@@ -68,6 +68,13 @@ pub enum StandbyError {
          acknowledge --gid {0}` at the primary"
     )]
     WritesLost(u32),
+    /// The same, if the primary's record of losses has a gap.
+    #[error(
+        "group {0} of the primary does not continue the standby's data, and has no record of why, \
+         so the standby keeps its last moment. Promote it, or save the keys that you need. It goes \
+         on after `codis-admin loss acknowledge --id {1}` at the primary"
+    )]
+    HistoryUnknown(u32, u64),
     /// The other product has sent something that it never should.
     #[error("the other product has sent {0}: upgrade both to the same release")]
     Protocol(&'static str),

@@ -247,6 +247,7 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
                 let target = action.target;
                 slots::hand_over(slot, target);
                 slot.receipt = receipts.iter().find(|receipt| receipt.group == target).cloned();
+                crate::pairing::holds::note_arrival(data, target);
             }
             Step::RollBack => {
                 action.phase = Some(Phase::Copying(Copying {}));

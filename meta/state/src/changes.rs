@@ -92,7 +92,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::SlotsRecover(change) => recovery::recover(data, change),
         Change::RiskAcknowledge(change) => risks::acknowledge(data, change),
         Change::UsersChange(change) => users::change(data, change),
-        Change::PairingChange(change) => pairing::change(data, change),
+        Change::PairingChange(change) => pairing::change(data, change, now),
         Change::ImportChange(change) => imports::change(data, change),
         Change::EvictionAllow(change) => eviction::allow(data, change),
         Change::CopiesFound(change) => recovery::note_copies(data, change),
@@ -357,6 +357,7 @@ fn paired(change: &pb::PairingChange) -> Phrase {
             phrase!(CommandsSkipped { server: it.address })
         }
         Some(Step::Incomplete(it)) => phrase!(CopiedAgain { server: it.address }),
+        Some(Step::Hold(0)) => phrase!(StandbyGoesOn {}),
         Some(Step::Hold(loss)) => phrase!(StandbyHeld { loss }),
         Some(Step::BeginYield(_)) => phrase!(SwitchoverBegun {}),
         Some(Step::AbortYield(reason)) => phrase!(SwitchoverAborted { reason }),

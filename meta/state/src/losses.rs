@@ -1,11 +1,8 @@
 //! The list of writes that groups have lost, or may have lost. It is in the state, so that `status`
 //! names each loss under any leader until an operator acknowledges it.
-//!
-//! A standby may have the only copy of lost writes, and the primary cannot know that while the link
-//! is cut. So a large loss that leaves the list is kept with the pairing, and returns if it holds
-//! the standby back. Only an acknowledgement after that lets the standby discard the writes.
 
 use super::groups;
+use super::pairing::holds::{self, unlist};
 use super::refusal::Refusal;
 use super::version::{self, V5, V6};
 use codis_proto::meta::v1 as pb;
@@ -48,62 +45,6 @@ pub fn is_ordinary(loss: &pb::DataLoss) -> bool {
     loss.extent() != Extent::Unknown && !is_certain(loss)
 }
 
-/// The losses whose writes a standby may have to keep, in any order.
-pub fn of_standby(data: &pb::State) -> impl Iterator<Item = &pb::DataLoss> {
-    let unlisted = data.pairing.iter().flat_map(|pairing| &pairing.unlisted_losses);
-    data.losses.iter().chain(unlisted).filter(|loss| !is_ordinary(loss))
-}
-
-/// Removes losses from the list without releasing the standby.
-fn unlist(data: &mut pb::State, leaves: impl Fn(&pb::DataLoss) -> bool) {
-    let left = Vec::from_iter(data.losses.extract_if(.., |loss| leaves(loss)));
-    let Some(pairing) = data.pairing.as_mut().filter(|_| data.version >= V6) else { return };
-    for loss in left.into_iter().filter(|loss| !is_ordinary(loss)) {
-        let group = loss.group;
-        let loss = pb::DataLoss { holds_standby: false, omitted: 0, ..loss };
-        insert(&mut pairing.unlisted_losses, loss);
-        merge_oldest(&mut pairing.unlisted_losses, group);
-    }
-}
-
-fn insert(losses: &mut Vec<pb::DataLoss>, loss: pb::DataLoss) {
-    losses.insert(losses.partition_point(|other| other.id < loss.id), loss);
-}
-
-/// Bounds a group's unlisted losses. The next one stands for one that goes, so it holds back every
-/// standby that either would have.
-fn merge_oldest(losses: &mut Vec<pb::DataLoss>, group: u32) {
-    let own = Vec::from_iter((0..losses.len()).filter(|place| losses[*place].group == group));
-    if own.len() <= LISTED_MAX {
-        return;
-    }
-    // Skipped commands hold back a standby at any position, which no other loss does.
-    let has_holes = |nth: usize| losses[own[nth]].extent() == Extent::SkippedCommands;
-    let nth = usize::from(has_holes(0) && !has_holes(1));
-    let (place, next) = (own[nth], own[nth + 1]);
-    losses[next].tick = losses[next].tick.min(losses[place].tick);
-    losses.remove(place);
-}
-
-/// Records that a loss holds the standby back, and lists it again. One that is gone is no error.
-pub(super) fn hold_standby(data: &mut pb::State, id: u64) -> Result<(), Refusal> {
-    version::need(data, V6, "a loss cannot hold a standby back")?;
-    let unlisted = data.pairing.iter_mut().map(|pairing| &mut pairing.unlisted_losses);
-    for loss in unlisted.flat_map(|losses| losses.extract_if(.., |loss| loss.id == id)) {
-        insert(&mut data.losses, loss);
-    }
-    if let Some(loss) = data.losses.iter_mut().find(|loss| loss.id == id) {
-        loss.holds_standby = true;
-    }
-    Ok(())
-}
-
-/// Called when the product stops being the primary of its standby.
-pub(super) fn forget_standby(data: &mut pb::State) {
-    data.losses.iter_mut().for_each(|loss| loss.holds_standby = false);
-    data.pairing.iter_mut().for_each(|pairing| pairing.unlisted_losses.clear());
-}
-
 fn of_past(group: u32, past: &pb::PastLoss) -> pb::DataLoss {
     let loss = past.loss.unwrap_or_default();
     let extent = match loss {
@@ -137,7 +78,8 @@ pub(super) fn convert(data: &mut pb::State) {
 fn add(data: &mut pb::State, loss: pb::DataLoss) {
     data.loss_id_last += 1;
     let group = loss.group;
-    data.losses.push(pb::DataLoss { id: data.loss_id_last, ..loss });
+    let arrival_epoch = data.groups.get(&group).map_or(0, |group| group.arrival_epoch);
+    data.losses.push(pb::DataLoss { id: data.loss_id_last, arrival_epoch, ..loss });
     while let Some((id, omitted)) = surplus(data, group).map(|loss| (loss.id, loss.omitted)) {
         unlist(data, |loss| loss.id == id);
         if let Some(newest) = data.losses.iter_mut().rfind(|loss| loss.group == group) {
@@ -235,17 +177,7 @@ pub(super) fn acknowledge(
         let message = format!("there is no loss {id}: see `codis-admin loss list`");
         return Err(Refusal::new(Code::InvalidValue, message));
     }
-    let is_named = |loss: &pb::DataLoss| change.ids.contains(&loss.id);
-    let holding = data.losses.iter().filter(|loss| loss.holds_standby && is_named(loss));
-    let released = Vec::from_iter(holding.map(|loss| (loss.group, loss.id)));
-    // The standby's copy of the group also has the writes of its earlier losses.
-    let is_released = |loss: &pb::DataLoss| {
-        released.iter().any(|(group, id)| loss.group == *group && loss.id <= *id)
-    };
-    unlist(data, is_named);
-    if let Some(pairing) = &mut data.pairing {
-        pairing.unlisted_losses.retain(|loss| !is_released(loss));
-    }
+    holds::acknowledge(data, &change.ids);
     Ok(())
 }
 

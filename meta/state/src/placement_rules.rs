@@ -265,6 +265,9 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::PlacementAdvance) -> Re
     if step == Step::Done {
         let past = std::mem::replace(&mut placement.rules, under_way.rules);
         note_leftovers(data, &mut placement, past);
+        for group in groups_with_slots(data) {
+            crate::pairing::holds::note_arrival(data, group);
+        }
         let of = |group: &u32| receipts.iter().find(|receipt| receipt.group == *group).cloned();
         placement.receipts = placement.leftovers_at.iter().filter_map(of).collect();
     } else {

@@ -56,6 +56,9 @@ pub(super) fn restore(
         _ => merged(data, &backup, now),
     };
     pairing::restore(&mut restored, change.check.as_ref());
+    if !pairing::is_standby(&restored) {
+        pairing::holds::note_gap(&mut restored, now);
+    }
     // A standby gets its slots from its primary.
     let has_own_slots = data.version >= version::V5 && !pairing::is_standby(&restored);
     if let Some(check) = change.check.as_ref().filter(|_| has_own_slots) {
@@ -142,7 +145,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         ..backup.clone()
     };
     if restored.version >= version::V6 && restored.pairing.is_some() {
-        restored.loss_id_last = backup.loss_id_last.saturating_add(LOSSES_SKIPPED);
+        restored.loss_id_last = backup.loss_id_last.saturating_add(LOSSES_SKIPPED).max(now);
     }
     // The servers of the pool may have joined groups since.
     goal::give_up(&mut restored);

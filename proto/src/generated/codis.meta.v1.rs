@@ -272,6 +272,10 @@ pub struct Pairing {
     /// back. It may still have their writes. Oldest first. Since cluster version 6.
     #[prost(message, repeated, tag = "16")]
     pub unlisted_losses: ::prost::alloc::vec::Vec<DataLoss>,
+    /// At a primary: `State.loss_id_last` when it was promoted. The data of these losses is gone.
+    /// Since cluster version 6.
+    #[prost(uint64, tag = "17")]
+    pub loss_id_before: u64,
 }
 /// Nested message and enum types in `Pairing`.
 pub mod pairing {
@@ -356,6 +360,9 @@ pub struct Moment {
     /// At a standby: the groups whose positions are of an earlier moment. Since cluster version 6.
     #[prost(uint32, repeated, tag = "5")]
     pub behind: ::prost::alloc::vec::Vec<u32>,
+    /// The primary's `State.epoch` before it. Not set before cluster version 6.
+    #[prost(uint64, optional, tag = "6")]
+    pub epoch: ::core::option::Option<u64>,
 }
 /// A position in a replication stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -528,7 +535,7 @@ pub struct DataLoss {
     /// 0 before cluster version 5.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// It may have been removed since.
+    /// It may have been removed since. 0 with `CAUSE_UNRECORDED`.
     #[prost(uint32, tag = "2")]
     pub group: u32,
     /// When the leader noticed it, by that leader's clock, and as `State.hours`.
@@ -562,6 +569,9 @@ pub struct DataLoss {
     /// The standby keeps its moment because of it, until it is acknowledged. Since cluster version 6.
     #[prost(bool, tag = "14")]
     pub holds_standby: bool,
+    /// The `Group.arrival_epoch` at the time. Since cluster version 6.
+    #[prost(uint64, tag = "15")]
+    pub arrival_epoch: u64,
 }
 /// Nested message and enum types in `DataLoss`.
 pub mod data_loss {
@@ -582,6 +592,9 @@ pub mod data_loss {
         Failover = 1,
         /// The master was restarted, and no replica was known to have more data.
         Restart = 2,
+        /// It stands for the losses of any group that a restore or the end of a pairing has left without
+        /// a record. It is listed only if it holds the standby back. Since cluster version 6.
+        Unrecorded = 3,
     }
     impl Cause {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -593,6 +606,7 @@ pub mod data_loss {
                 Self::Unspecified => "CAUSE_UNSPECIFIED",
                 Self::Failover => "CAUSE_FAILOVER",
                 Self::Restart => "CAUSE_RESTART",
+                Self::Unrecorded => "CAUSE_UNRECORDED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -601,6 +615,7 @@ pub mod data_loss {
                 "CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
                 "CAUSE_FAILOVER" => Some(Self::Failover),
                 "CAUSE_RESTART" => Some(Self::Restart),
+                "CAUSE_UNRECORDED" => Some(Self::Unrecorded),
                 _ => None,
             }
         }
@@ -1146,6 +1161,9 @@ pub struct Group {
     /// 5.
     #[prost(string, tag = "15")]
     pub restarted_run_id: ::prost::alloc::string::String,
+    /// The epoch at which keys have last moved to it. Since cluster version 6.
+    #[prost(uint64, tag = "16")]
+    pub arrival_epoch: u64,
 }
 /// A removal of old copies. It is undone if the group goes back to older data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2901,7 +2919,8 @@ pub mod pairing_change {
         Promoted(Promoted),
         #[prost(message, tag = "13")]
         Incomplete(Incomplete),
-        /// At a primary: the id of a loss that holds the standby back. Since cluster version 6.
+        /// At a primary: the id of a loss that holds the standby back, or 0 if none does any more. Since
+        /// cluster version 6.
         #[prost(uint64, tag = "15")]
         Hold(u64),
     }

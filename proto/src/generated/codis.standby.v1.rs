@@ -63,9 +63,10 @@ pub mod demand {
         /// The first one that the master can continue counts. Without any, a snapshot is sent.
         #[prost(message, repeated, tag = "3")]
         pub starts: ::prost::alloc::vec::Vec<Start>,
-        /// Not set before the first copy is complete, and by release 0.5.
+        /// Its newest moment, without the other groups. Not set before the first copy is complete, and
+        /// by release 0.5.
         #[prost(message, optional, tag = "4")]
-        pub held: ::core::option::Option<Held>,
+        pub moment: ::core::option::Option<super::super::super::meta::v1::Moment>,
         /// A copy that was interrupted. It counts before the starts.
         #[prost(message, optional, tag = "5")]
         pub copy: ::core::option::Option<Received>,
@@ -83,20 +84,6 @@ pub mod demand {
         pub snapshot_id: u64,
         #[prost(uint64, tag = "3")]
         pub snapshot_bytes: u64,
-    }
-    /// What the standby has of a group.
-    #[derive(Clone, PartialEq, ::prost::Message)]
-    pub struct Held {
-        /// Its newest moment, without the other groups.
-        #[prost(message, optional, tag = "1")]
-        pub moment: ::core::option::Option<super::super::super::meta::v1::Moment>,
-        /// The group's slots at that moment, and the placement rules.
-        #[prost(uint32, repeated, tag = "2")]
-        pub slots: ::prost::alloc::vec::Vec<u32>,
-        #[prost(message, repeated, tag = "3")]
-        pub rules: ::prost::alloc::vec::Vec<
-            super::super::super::meta::v1::PlacementRule,
-        >,
     }
     /// The standby has the stream up to `position`, and can go back as far as `floor`.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -48,14 +48,13 @@ impl Session {
         if ids.is_empty() {
             return self.changed("there is no loss to acknowledge", &api::Changed::default());
         }
-        for loss in listed.losses.iter().filter(|loss| loss.holds_standby && ids.contains(&loss.id))
-        {
-            eprintln!(
-                "note: the standby now discards the writes that group {} has lacked since the loss {}",
-                loss.group, loss.id
-            );
-        }
+        let holding = listed.losses.iter().filter(|loss| loss.holds_standby);
+        let (released, others): (Vec<_>, Vec<_>) = holding.partition(|loss| ids.contains(&loss.id));
         let change = meta::command::Change::LossesAcknowledge(meta::LossesAcknowledge { ids });
-        self.make(change, Wait { no_wait: true }).await
+        self.make(change, Wait { no_wait: true }).await?;
+        if !released.is_empty() && others.is_empty() {
+            self.output.said("note: the standby goes on, and discards the lost writes");
+        }
+        Ok(())
     }
 }

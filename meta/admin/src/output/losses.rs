@@ -13,6 +13,7 @@ pub(crate) fn losses(losses: &[meta::DataLoss]) -> String {
     for loss in losses {
         let cause = match loss.cause() {
             Cause::Restart => format!("restart of {}", loss.server),
+            Cause::Unrecorded => "not on record".to_owned(),
             Cause::Failover | Cause::Unspecified => format!("failover from {}", loss.server),
         };
         let id = if loss.id == 0 { "-".to_owned() } else { loss.id.to_string() };
@@ -23,8 +24,8 @@ pub(crate) fn losses(losses: &[meta::DataLoss]) -> String {
             false => "until acknowledged",
         }
         .to_owned();
-        let (time, group) = (time_text(loss.unix_ms), loss.group.to_string());
-        table.add_row([id, time, group, cause, extent(loss), keys, until]);
+        let group = if loss.group == 0 { "any".to_owned() } else { loss.group.to_string() };
+        table.add_row([id, time_text(loss.unix_ms), group, cause, extent(loss), keys, until]);
     }
     table.to_string()
 }

@@ -314,8 +314,8 @@ impl Link {
         let (tracks, starts) = starts.into_iter().unzip();
         (request.open, request.track) = (Some((self.serial, tracks)), None);
         let copy = request.copy.as_ref().map(|copy| request.received(&copy.track));
-        let held = pairing::held(state, group);
-        Some(Want { group, serial: self.serial, starts, held, copy, acknowledges: true })
+        let moment = pairing::moment_of_group(state, group);
+        Some(Want { group, serial: self.serial, starts, moment, copy, acknowledges: true })
     }
 
     fn take(&mut self, what: supply::What) -> Result<()> {

@@ -78,7 +78,8 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
         moment.behind = moment.positions.keys().copied().filter(is_behind).collect();
         moment.positions.extend(mark.moment.positions.clone());
         moment.ticks.clone_from(&mark.moment.ticks);
-        (moment.unix_ms, moment.loss_id_last) = (mark.moment.unix_ms, mark.moment.loss_id_last);
+        (moment.unix_ms, moment.epoch) = (mark.moment.unix_ms, mark.moment.epoch);
+        moment.loss_id_last = mark.moment.loss_id_last;
         let is_new_layout = last.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.layout, &mark.layout));
         let has_new_users = last.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.users, &mark.users));
         let release = Release {

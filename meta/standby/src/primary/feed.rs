@@ -19,6 +19,7 @@ use codis_state::{pairing, scripts};
 use futures_util::stream::poll_fn;
 use parking_lot::Mutex;
 use pb::pairing::Phase;
+use pb::pairing_change::Step;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -264,7 +265,7 @@ impl Feed {
     /// A moment, when it was made, and the primary's state just after it.
     async fn cut(&self) -> Result<(pb::Moment, Instant, Arc<pb::State>)> {
         let state = self.context.state();
-        let loss_id_last = Some(state.loss_id_last);
+        let (loss_id_last, epoch) = (Some(state.loss_id_last), Some(state.epoch));
         // Groups without slots have no writes of clients, but may have deleted leftovers.
         let mut others = self.sent.lock().clone();
         for (group, sent) in &mut others {
@@ -275,8 +276,11 @@ impl Feed {
         }
         let last = self.moment.lock().clone();
         if let Some(moment) = last {
-            let loss = history::loss_of_drained(&state, &moment, |id| others.contains_key(&id));
-            history::hold_for(&self.context, loss).await?;
+            let is_sent = |group| others.contains_key(&group);
+            history::check_drained(&self.context, &state, &moment, is_sent).await?;
+        }
+        if state.losses.iter().any(|loss| loss.holds_standby) {
+            self.context.step(Step::Hold(0)).await?;
         }
         let cut = cut_after(&self.context.product, unix_ms().saturating_sub(CUT_LEAD_MS)).await?;
         let after = self.context.read().await?;
@@ -286,7 +290,7 @@ impl Feed {
             )
             .into());
         }
-        let mut moment = pb::Moment { loss_id_last, ..moment_of(&cut) };
+        let mut moment = pb::Moment { loss_id_last, epoch, ..moment_of(&cut) };
         moment.positions = others.into_iter().chain(moment.positions).collect();
         Ok((moment, cut.at.unwrap_or_else(Instant::now), after))
     }

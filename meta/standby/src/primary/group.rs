@@ -7,7 +7,7 @@ use codis_backup::BackupError;
 use codis_backup::capture::ServerConnection;
 use codis_conventions::info::Replication;
 use codis_proto::meta::v1 as pb;
-use codis_proto::standby::v1::demand::{Held, Received, Start, Want};
+use codis_proto::standby::v1::demand::{Received, Start, Want};
 use codis_proto::standby::v1::supply::{self, Begin, OfGroup, Piece, of_group::What};
 use codis_state::pairing;
 use pb::StreamPosition;
@@ -24,7 +24,7 @@ struct Sender<'a> {
     want: Want,
     state: Arc<pb::State>,
     /// What the standby has; `None` before its first copy.
-    held: Option<Held>,
+    moment: Option<pb::Moment>,
     /// What it has received since. For release 0.5, that is all that was sent.
     received: watch::Sender<Received>,
 }
@@ -44,9 +44,8 @@ struct Chosen<'a> {
 /// Serves a request until it fails, and then tells the standby why.
 pub(super) async fn send(feed: Arc<Feed>, want: Want, received: watch::Sender<Received>) {
     let (state, group) = (feed.context.state(), want.group);
-    let held = want.held.clone();
-    let held = held.or_else(|| Some(history::held_at(&state, group, feed.moment.lock().clone()?)));
-    let sender = Sender { feed: &feed, want, state: Arc::clone(&state), held, received };
+    let moment = want.moment.clone().or_else(|| feed.moment.lock().clone());
+    let sender = Sender { feed: &feed, want, state: Arc::clone(&state), moment, received };
     let replaced = feed.context.until(|now| master_of(now, group) != master_of(&state, group));
     let error = tokio::select! {
         Err(error) = sender.send() => error,
@@ -70,10 +69,8 @@ impl<'a> Sender<'a> {
     async fn connect(&self) -> Result<(ServerConnection, Replication)> {
         let (context, group) = (&self.feed.context, self.want.group);
         let (master, info) = recording::connect(context, &self.state, group).await?;
-        if let Some(held) = self.held.as_ref().filter(|_| !pairing::is_standby(&self.state)) {
-            let state = context.read().await?;
-            let loss = history::loss_in_history(&state, group, &info, held);
-            history::hold_for(context, loss).await?;
+        if let Some(moment) = self.moment.as_ref().filter(|_| !pairing::is_standby(&self.state)) {
+            history::check(context, &*context.read().await?, moment, (group, Some(&info))).await?;
         }
         Ok((master, info))
     }

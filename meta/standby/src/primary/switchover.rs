@@ -72,10 +72,10 @@ impl Standby {
             let masters = try_join_all(masters.map(|it| context.inspect(&it.address))).await?;
             let (now, moment) = (context.state(), caller.moment.clone().unwrap_or_default());
             for (group, (master, _)) in owners.into_iter().zip(masters) {
-                let held = history::held_at(&now, group, moment.clone());
-                let loss = history::loss_in_history(&now, group, &master.info.replication, &held);
-                history::hold_for(context, loss).await?;
+                let master = Some(&master.info.replication);
+                history::check(context, &now, &moment, (group, master)).await?;
             }
+            history::check_drained(context, &now, &moment, |_| false).await?;
             context.change(change).await?;
         }
         let mut standing = context.node.standing();

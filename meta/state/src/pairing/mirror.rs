@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use codis_proto::meta::v1 as pb;
-use codis_proto::standby::v1::demand::Held;
 use pb::RefusalCode as Code;
 use pb::pairing::Phase;
 use pb::pairing_change::{Incomplete, Release, Serve, Staff};
@@ -44,22 +43,13 @@ pub fn owners(data: &pb::State) -> BTreeSet<u32> {
     owners_in(pending.map_or(&data.slots, |layout| &layout.slots))
 }
 
-/// What a standby has of a group at its newest moment; `None` before the first one.
+/// A standby's newest moment, without the other groups; `None` before the first one.
 #[must_use]
-pub fn held(data: &pb::State, group: u32) -> Option<Held> {
-    let pairing = data.pairing.as_ref()?;
-    let mut moment = pairing.moment.clone()?;
+pub fn moment_of_group(data: &pb::State, group: u32) -> Option<pb::Moment> {
+    let mut moment = data.pairing.as_ref()?.moment.clone()?;
     moment.positions.retain(|own, _| *own == group);
     moment.ticks.retain(|own, _| *own == group);
-    let (slots, placement) = match &pairing.pending {
-        Some(layout) => (&layout.slots, &layout.placement),
-        None => (&data.slots, &data.placement),
-    };
-    Some(Held {
-        moment: Some(moment),
-        slots: (0..).zip(slots).filter(|(_, slot)| slot.group == group).map(|it| it.0).collect(),
-        rules: placement.iter().flat_map(|placement| placement.rules.clone()).collect(),
-    })
+    Some(moment)
 }
 
 fn owners_in(slots: &[pb::Slot]) -> BTreeSet<u32> {
@@ -149,7 +139,12 @@ pub(super) fn release(data: &mut pb::State, step: &Release) -> Result<(), Refusa
     Refusal::unless(pairing.releases == step.after, Code::StandbyPhase, || {
         "another leader has released a moment meanwhile".into()
     })?;
-    let moment = as_stored(data, step.moment.clone().unwrap_or_default());
+    let mut moment = step.moment.clone().unwrap_or_default();
+    if pairing.hands_over {
+        // It is this product's own, and comes before all losses and moves of the next primary.
+        (moment.loss_id_last, moment.epoch) = (Some(0), Some(0));
+    }
+    let moment = as_stored(data, moment);
     check_moment(&moment)?;
     step.users.iter().try_for_each(|list| users::check(&list.users))?;
     step.layout.iter().try_for_each(check_layout)?;

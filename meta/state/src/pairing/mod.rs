@@ -3,8 +3,10 @@
 //! - `roles` decides which of the two takes writes, and [`messages`] is what they tell each other.
 //! - `mirror` has the steps by which a standby keeps up with its primary, and [`settings`] the
 //!   settings that it takes with them.
+//! - [`holds`] has the losses of a primary that may hold its standby back.
 //! - This file has what a new role means for the product's servers and operations.
 
+pub mod holds;
 pub mod messages;
 mod mirror;
 mod roles;
@@ -20,10 +22,10 @@ use crate::address::{self, Kind};
 use crate::limits::NAME_BYTES_MAX;
 use crate::operations::{self, Scope, Wanted};
 use crate::refusal::Refusal;
-use crate::{groups, identity, losses, sync, text, version};
+use crate::{groups, identity, sync, text, version};
 
-pub use mirror::{held, layout_of, owners};
 pub(crate) use mirror::{is_changing, lose_reader};
+pub use mirror::{layout_of, moment_of_group, owners};
 use roles::{Event, Role, SWITCHOVER_GENERATIONS};
 
 /// How many addresses of the other product are kept.
@@ -115,7 +117,11 @@ pub(crate) fn refuse_unless_primary(data: &pb::State, change: &Change) -> Result
     Err(Refusal::new(Code::Standby, why))
 }
 
-pub(crate) fn change(data: &mut pb::State, change: &pb::PairingChange) -> Result<(), Refusal> {
+pub(crate) fn change(
+    data: &mut pb::State,
+    change: &pb::PairingChange,
+    unix_ms: u64,
+) -> Result<(), Refusal> {
     version::need(data, version::V5, "a product cannot have a standby")?;
     let step = change.step.as_ref();
     let step = step.ok_or_else(|| Refusal::new(Code::Malformed, "the step is missing: report it"));
@@ -124,7 +130,7 @@ pub(crate) fn change(data: &mut pb::State, change: &pb::PairingChange) -> Result
     let role = Role::of(data);
     match step? {
         Step::Follow(step) => Refusal::whole(data, |data| follow(data, id, step)),
-        Step::Accept(peer) => accept(data, id, peer),
+        Step::Accept(peer) => accept(data, id, peer, unix_ms),
         Step::Forget(_) => role.after(Event::Forget).map(|role| role.store(data)),
         Step::Heard(step) => heard(data, id, step),
         Step::Staff(step) => Refusal::whole(data, |data| mirror::staff(data, step)),
@@ -133,7 +139,7 @@ pub(crate) fn change(data: &mut pb::State, change: &pb::PairingChange) -> Result
         Step::Incomplete(step) => mirror::note_incomplete(data, step),
         Step::Hold(loss) => {
             role.need(&[Phase::Primary, Phase::Yielding], "only a primary holds a standby back")?;
-            losses::hold_standby(data, *loss)
+            holds::hold(data, *loss)
         }
         Step::BeginYield(_) => {
             let role = role.after(Event::BeginYield { id })?;
@@ -237,6 +243,9 @@ fn follow(data: &mut pb::State, id: u64, step: &Follow) -> Result<(), Refusal> {
     };
     let advertised = step.advertised.clone();
     data.pairing = Some(pb::Pairing { peer: Some(peer), advertised, ..known });
+    // The primary may have been restored, and give the same ids to other losses.
+    let known_losses = get_mut(data).moment.as_mut().and_then(|it| it.loss_id_last.as_mut());
+    known_losses.into_iter().for_each(|id| *id = 0);
     role.store(data);
     for server in data.groups.values_mut().flat_map(|group| &mut group.servers) {
         let run = step.expendable_runs.get(&server.address);
@@ -245,8 +254,8 @@ fn follow(data: &mut pb::State, id: u64, step: &Follow) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn accept(data: &mut pb::State, id: u64, peer: &pb::Peer) -> Result<(), Refusal> {
-    let role = Role::of(data);
+fn accept(data: &mut pb::State, id: u64, peer: &pb::Peer, unix_ms: u64) -> Result<(), Refusal> {
+    let (role, is_new) = (Role::of(data), data.pairing.is_none());
     if role.phase == Some(Phase::Primary) {
         // Another standby is the better reason for a refusal than another id.
         check_peer(data, peer)?;
@@ -255,6 +264,10 @@ fn accept(data: &mut pb::State, id: u64, peer: &pb::Peer) -> Result<(), Refusal>
     check_peer(data, peer)?;
     role.store(data);
     get_mut(data).peer = Some(peer.clone());
+    if is_new {
+        // The standby may still have the data of an earlier pairing.
+        holds::note_gap(data, unix_ms);
+    }
     Ok(())
 }
 
@@ -354,6 +367,7 @@ fn promote(data: &mut pb::State, Promote { is_partial }: Promote) -> Result<(), 
 fn become_primary(data: &mut pb::State, role: Role, moment: Option<pb::Moment>) {
     let pb::Pairing { peer, advertised, releases, .. } = std::mem::take(get_mut(data));
     data.pairing = Some(pb::Pairing { peer, advertised, moment, releases, ..Default::default() });
+    holds::begin(data);
     role.store(data);
 }
 

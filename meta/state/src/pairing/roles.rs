@@ -111,7 +111,7 @@ impl Role {
     pub(super) fn store(self, data: &mut pb::State) {
         data.pairing_id_last = self.id_last;
         if !matches!(self.phase, Some(Phase::Primary | Phase::Yielding)) {
-            crate::losses::forget_standby(data);
+            super::holds::forget(data);
         }
         let Some(phase) = self.phase else { return data.pairing = None };
         let pairing = data.pairing.get_or_insert_default();

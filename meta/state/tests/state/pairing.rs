@@ -2,7 +2,7 @@ use crate::changes::{CLUSTER, assign, sync};
 use crate::cluster::{Cluster, address};
 use codis_proto::meta::v1 as pb;
 use codis_state::losses;
-use codis_state::pairing::{access, layout_of, phase};
+use codis_state::pairing::{access, holds, layout_of, phase};
 use fastrand::Rng;
 use pb::RefusalCode as Code;
 use pb::command::Change;
@@ -221,10 +221,15 @@ fn acknowledge(cluster: &mut Cluster, ids: &[u64]) {
     cluster.ok(Change::LossesAcknowledge(pb::LossesAcknowledge { ids: ids.to_vec() }));
 }
 
+/// A moment just after the pairing, whose gap in the record has the id 1.
+fn first_copy() -> pb::Moment {
+    pb::Moment { loss_id_last: Some(1), ..Default::default() }
+}
+
 /// The ids of the listed losses, and of those that may hold the standby back.
 fn loss_ids(cluster: &Cluster) -> [Vec<u64>; 2] {
     let data = cluster.state.data();
-    let mut of_standby = Vec::from_iter(losses::of_standby(data).map(|loss| loss.id));
+    let mut of_standby = Vec::from_iter(holds::after(data, &first_copy()).map(|loss| loss.id));
     of_standby.sort_unstable();
     [data.losses.iter().map(|loss| loss.id).collect(), of_standby]
 }
@@ -233,35 +238,45 @@ fn loss_ids(cluster: &Cluster) -> [Vec<u64>; 2] {
 fn an_acknowledgement_releases_only_a_standby_that_was_known_to_be_held() {
     let mut cluster = primary();
     (0..3).for_each(|_| lose(&mut cluster, Extent::All, 0));
-    acknowledge(&mut cluster, &[1, 2, 3]);
-    acknowledge(&mut cluster, &[1, 2, 3]);
-    assert_eq!(loss_ids(&cluster), [vec![], vec![1, 2, 3]]);
-    cluster.ok(step(Step::Hold(2)));
-    assert_eq!(loss_ids(&cluster), [vec![2], vec![1, 2, 3]]);
-    acknowledge(&mut cluster, &[2]);
-    cluster.ok(step(Step::Hold(2)));
-    assert_eq!(loss_ids(&cluster), [vec![], vec![3]]);
+    acknowledge(&mut cluster, &[2, 3, 4]);
+    acknowledge(&mut cluster, &[2, 3, 4]);
+    assert_eq!(loss_ids(&cluster), [vec![], vec![2, 3, 4]]);
+    cluster.ok(step(Step::Hold(3)));
+    assert_eq!(loss_ids(&cluster), [vec![3], vec![2, 3, 4]]);
+    acknowledge(&mut cluster, &[3]);
+    cluster.ok(step(Step::Hold(3)));
+    assert_eq!(loss_ids(&cluster), [vec![], vec![4]]);
 }
 
 #[test]
 fn no_clock_releases_a_standby() {
     let mut cluster = primary();
     (0..2).for_each(|_| lose(&mut cluster, Extent::All, 0));
-    cluster.ok(step(Step::Hold(1)));
+    cluster.ok(step(Step::Hold(2)));
     for hours in 1..=30 {
         cluster.ok(Change::HourPassed(pb::HourPassed { hours }));
     }
-    assert_eq!(loss_ids(&cluster), [vec![1], vec![1, 2]]);
-    cluster.ok(step(Step::Forget(Empty {})));
+    assert_eq!(loss_ids(&cluster), [vec![2], vec![2, 3]]);
+    cluster.ok(step(Step::Hold(0)));
     cluster.ok(Change::HourPassed(pb::HourPassed { hours: 31 }));
-    assert!(loss_ids(&cluster).iter().all(Vec::is_empty));
+    assert_eq!(loss_ids(&cluster), [vec![], vec![2, 3]]);
+}
+
+#[test]
+fn a_new_pairing_knows_that_it_lacks_the_losses_of_an_earlier_one() {
+    let mut cluster = primary();
+    lose(&mut cluster, Extent::All, 0);
+    acknowledge(&mut cluster, &[2]);
+    cluster.ok(step(Step::Forget(Empty {})));
+    cluster.ok(step(Step::Accept(peer())));
+    assert_eq!(loss_ids(&cluster), [vec![], vec![3]]);
 }
 
 #[test]
 fn losses_that_find_no_room_still_hold_back_each_standby_that_they_would_have() {
     let mut rng = Rng::with_seed(1);
     let (mut cluster, mut all) = (primary(), Vec::new());
-    for id in 1..=80 {
+    for id in 2..=80 {
         let extent = rng.choice([Extent::All, Extent::Unknown, Extent::SkippedCommands]);
         lose(&mut cluster, extent.expect("there is a choice"), rng.u64(..1000));
         all.extend(cluster.state.data().losses.last().cloned());
@@ -270,7 +285,7 @@ fn losses_that_find_no_room_still_hold_back_each_standby_that_they_would_have() 
             1 => drop(cluster.ok(step(Step::Hold(id)))),
             _ => {}
         }
-        let kept = Vec::from_iter(losses::of_standby(cluster.state.data()));
+        let kept = Vec::from_iter(holds::after(cluster.state.data(), &first_copy()));
         assert!(kept.len() <= 2 * losses::LISTED_MAX);
         for loss in &all {
             let later = || kept.iter().filter(|other| other.id >= loss.id);

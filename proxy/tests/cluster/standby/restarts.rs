@@ -65,28 +65,90 @@ fn draining_a_group_that_has_lost_its_keys_does_not_take_them_from_the_standby()
 #[test]
 #[ignore = "runs in make test-full"]
 fn a_loss_that_is_acknowledged_while_the_link_is_cut_returns_to_hold_the_standby() {
-    let mut sites = Sites::following([1, 1]);
-    write_all(&sites.west, "old");
-    catch_up(&sites.east);
-    let kept = contents(&sites.east);
-    sites.cut(true);
+    let (mut sites, kept) = cut_off();
     let west = &mut sites.west;
-    west.servers[0].iter_mut().for_each(Redis::kill);
-    west.servers[0].iter_mut().for_each(Redis::restart);
+    lose_group(west, 0);
     write_all(west, "new");
-    assert!(!west.state().losses.is_empty());
     west.admin.run("loss acknowledge --all");
     assert!(west.admin.run("loss list").contains("no loss is listed"));
     west.group.members[0].kill();
     west.group.members[0].restart();
     sites.cut(false);
-    let Sites { west, east, .. } = &mut sites;
-    eventually("it says why", || status(east).to_string().contains("loss acknowledge --gid 1"));
+    let is_named = || sites.west.admin.run("status").contains("may have the only copy of these");
+    eventually("the primary says why", is_named);
+    assert_held_until_acknowledged(&sites, &kept);
+}
+
+/// Checks that the standby keeps its keys, until the operator follows its advice.
+fn assert_held_until_acknowledged(sites: &Sites, kept: &[(String, Value)]) {
+    let Sites { west, east, .. } = sites;
+    eventually("it says why", || status(east).to_string().contains("loss acknowledge"));
     assert_eq!(contents(east), kept);
-    assert!(west.admin.run("status").contains("may have the only copy of these writes"));
-    west.admin.run("loss acknowledge --gid 1");
+    let said = status(east).to_string();
+    let advice = said.split('`').find_map(|text| text.strip_prefix("codis-admin loss "));
+    west.admin.run(&format!("loss {}", advice.expect("it names a command")));
     catch_up(east);
     assert_eq!(contents(east), contents(west));
+}
+
+/// A pair with some keys, whose link is cut. Returns the keys too.
+fn cut_off() -> (Sites, Vec<(String, Value)>) {
+    let sites = Sites::following([1, 1]);
+    write_all(&sites.west, "old");
+    catch_up(&sites.east);
+    sites.cut(true);
+    let kept = contents(&sites.east);
+    (sites, kept)
+}
+
+fn lose_group(site: &mut Bed, place: usize) {
+    site.servers[place].iter_mut().for_each(Redis::kill);
+    site.servers[place].iter_mut().for_each(Redis::restart);
+    eventually("the loss is listed", || !site.state().losses.is_empty());
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn following_again_does_not_discard_the_writes_of_a_forgotten_loss() {
+    let (mut sites, kept) = cut_off();
+    lose_group(&mut sites.west, 0);
+    write_all(&sites.west, "new");
+    sites.west.admin.run("loss acknowledge --all");
+    sites.west.admin.run("standby remove --confirm");
+    sites.cut(false);
+    sites.east.admin.run(&sites.follow_command(1));
+    assert_held_until_acknowledged(&sites, &kept);
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_restore_of_the_metadata_does_not_release_the_standby() {
+    let (mut sites, kept) = cut_off();
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("meta.backup").display().to_string();
+    sites.west.admin.run(&format!("meta backup {file}"));
+    lose_group(&mut sites.west, 0);
+    super::roles::restore(&mut sites.west, &file);
+    write_all(&sites.west, "new");
+    sites.cut(false);
+    assert_held_until_acknowledged(&sites, &kept);
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn a_group_that_the_standby_has_never_seen_cannot_lose_its_keys_for_it() {
+    let (sites, kept) = cut_off();
+    let (west, mut new) = (&sites.west, Redis::start());
+    west.admin.run("group create --gid 3");
+    west.admin.run(&format!("group add --gid 3 --addr {}", new.address()));
+    west.admin.run("slots migrate --beg 0 --end 255 --gid 3 --wait --confirm");
+    eventually("the move is over", || west.state().slots[0].leftovers_at.is_empty());
+    new.kill();
+    new.restart();
+    eventually("the loss is listed", || !west.state().losses.is_empty());
+    west.admin.run("slots migrate --beg 0 --end 255 --gid 1 --wait --confirm");
+    sites.cut(false);
+    assert_held_until_acknowledged(&sites, &kept);
 }
 
 #[test]
@@ -109,6 +171,8 @@ fn a_loss_of_writes_that_the_standby_never_had_does_not_stop_it() {
     write_all(west, "new");
     assert!(west.state().losses.iter().any(codis_state::losses::is_certain));
     west.admin.run("loss acknowledge --all");
+    super::await_replicas(west);
+    west.admin.run("slots migrate --beg 512 --end 600 --gid 1 --wait --confirm");
     sites.cut(false);
     catch_up(&sites.east);
     assert_eq!(contents(&sites.east), contents(&sites.west));

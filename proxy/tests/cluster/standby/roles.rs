@@ -9,7 +9,7 @@ use codis_testbed::{Redis, Value, eventually};
 use std::time::Duration;
 
 /// Loses a site's metadata group, and restores it from a file.
-fn restore(site: &mut Bed, file: &str) {
+pub(super) fn restore(site: &mut Bed, file: &str) {
     site.group.members[0].kill();
     std::fs::remove_dir_all(site.group.members[0].data_dir()).expect("it is there");
     site.group.members[0].restart();

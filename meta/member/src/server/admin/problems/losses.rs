@@ -47,6 +47,7 @@ pub(super) fn of(loss: &pb::DataLoss, data: &pb::State, has_old_master: bool) ->
     let (server, group, time) = (&loss.server, loss.group, time_text(loss.unix_ms));
     let (seconds, keys) = (loss.lag_ms.div_ceil(1000), loss.keys.filter(|keys| keys.before > 0));
     let mut problem = match (loss.cause(), loss.extent()) {
+        (Cause::Unrecorded, _) => problem!(LossesUnrecorded { time }),
         (Cause::Restart, Extent::All) => problem!(RestartLostAll { server, group, time }),
         (Cause::Restart, Extent::Seconds) => {
             problem!(RestartLostSeconds { server, group, time, seconds })
