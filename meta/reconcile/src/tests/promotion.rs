@@ -93,12 +93,12 @@ async fn no_server_needs_a_full_sync_although_keys_expire_all_the_time() {
     let before = full_syncs();
     for (master, target) in [(0, 1), (1, 2), (2, 0)] {
         assert!(servers[master].client().call(&["EVAL", fill, "0"]).error().is_none());
+        until("keys expire", async || statistic(&servers[master], "expired_keys") > 0).await;
         meta.promote(&addresses[target]).await;
         assert_eq!(meta.settled().await.promotion_failure, "");
         let follows = |at: usize| at == target || is_linked(&servers[at], &servers[target]);
         until("the others follow", async || (0..3).all(follows)).await;
     }
-    assert!(servers.iter().all(|server| statistic(server, "expired_keys") > 0));
     assert_eq!(full_syncs(), before);
     assert!(servers.iter().all(|server| ping_period(server) == "1"));
 }
