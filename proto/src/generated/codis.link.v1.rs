@@ -225,7 +225,7 @@ pub struct Stats {
     pub latencies: ::prost::alloc::vec::Vec<u64>,
     #[prost(message, repeated, tag = "12")]
     pub shards: ::prost::alloc::vec::Vec<Shard>,
-    /// The newest entries of the slow log, at most 16.
+    /// The newest entries of the slow log, at most 32.
     #[prost(message, repeated, tag = "13")]
     pub slow: ::prost::alloc::vec::Vec<SlowRequest>,
     /// The proxy is about to stop, and clients should connect to another one.
@@ -305,6 +305,19 @@ pub struct Stats {
     /// The time of its machine's clock. 0 before release 0.6.
     #[prost(uint64, tag = "47")]
     pub clock_unix_ms: u64,
+    /// Not set before release 0.6.
+    #[prost(message, optional, tag = "48")]
+    pub server_rates: ::core::option::Option<ServerRates>,
+}
+/// The requests of clients that each server has got in about the last second.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServerRates {
+    /// By address. Servers without any are left out.
+    #[prost(btree_map = "string, uint64", tag = "1")]
+    pub requests_per_second: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// What the clients of a user have done.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -521,6 +534,9 @@ pub struct HotKey {
     /// If it is written often: the clients that write it most, at most 3, the most frequent first.
     #[prost(message, repeated, tag = "6")]
     pub writers: ::prost::alloc::vec::Vec<KeyWriter>,
+    /// `ops_per_s` is off by at most this much, 19 times out of 20. Not set before release 0.6.
+    #[prost(uint64, optional, tag = "7")]
+    pub ops_per_s_error: ::core::option::Option<u64>,
 }
 /// A client that writes a key. All connections from one host with the same name are one client.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -594,6 +610,12 @@ pub struct SlowRequest {
     /// first key is hot.
     #[prost(string, tag = "6")]
     pub server: ::prost::alloc::string::String,
+    /// Empty before release 0.6.
+    #[prost(string, tag = "7")]
+    pub user: ::prost::alloc::string::String,
+    /// How many more requests of its kind have waited for the same stall, and have no entry.
+    #[prost(uint64, tag = "8")]
+    pub others: u64,
 }
 /// A kind of request that needs keys in several slots. It works only while one server has all of
 /// them.

@@ -167,6 +167,10 @@ pub struct SlowEntry {
     pub addr: String,
     /// The client's name.
     pub name: String,
+    /// The client's user.
+    pub user: String,
+    /// How many more requests of its kind have waited for the same stall, and have no entry.
+    pub others: u64,
     /// The address of the server that replied, or `cache`. ` (hot key)` follows if the request's
     /// first key is hot.
     pub backend: String,

@@ -254,6 +254,7 @@ pub(crate) fn stats(shard: usize) -> ShardStats {
         shard,
         core: shard + 2,
         slot_loads: Vec::new(),
+        server_rates: Vec::new(),
         epoch: 1,
         metrics: ShardMetrics {
             sessions_alive: 5,
@@ -295,6 +296,8 @@ fn slowlog(shard: usize) -> Vec<SlowEntry> {
         args: vec![b"get".to_vec(), format!("key{shard}{id}").into_bytes()],
         addr: "127.0.0.1:5".into(),
         name: "n".into(),
+        user: "default".into(),
+        others: 0,
         backend: String::new(),
     };
     vec![entry(1), entry(0)]

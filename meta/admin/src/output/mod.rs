@@ -158,6 +158,15 @@ pub(crate) fn complain(failure: &Failure, json: bool) {
     eprintln!("{error}");
 }
 
+/// A figure with its error, such as `1200 ±8 %`. Without one, it is only marked as an estimate.
+pub(crate) fn estimate(value: u64, error: Option<u64>, show: impl Fn(u64) -> String) -> String {
+    match error {
+        None => format!("~{}", show(value)),
+        Some(0) => show(value),
+        Some(error) => format!("{} ±{} %", show(value), (100 * error).div_ceil(value.max(1))),
+    }
+}
+
 /// A bar on stderr. It is hidden unless it is `for_people` and stderr is a terminal.
 fn progress_bar(for_people: bool) -> ProgressBar {
     let shown = for_people && std::io::stderr().is_terminal();

@@ -99,7 +99,7 @@ pub(crate) fn hot_keys(keys: &[HotKey]) -> String {
         table.add_row([
             load::shown(&hot.key, KEY_CHARS_MAX),
             hot.database.to_string(),
-            hot.ops_per_s.to_string(),
+            super::estimate(hot.ops_per_s, hot.ops_per_s_error, |rate| rate.to_string()),
             if hot.cached { "yes" } else { "no" }.to_owned(),
             hot.server.clone(),
             written_by(&hot.writers),

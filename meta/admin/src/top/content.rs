@@ -82,7 +82,7 @@ impl Content {
             warnings: warnings.collect(),
             lists: vec![
                 moves(status.moves.as_ref()),
-                groups_list(groups),
+                groups_list(groups, proxies),
                 proxies_list(proxies, meter),
                 hot_keys(proxies),
                 big_keys(proxies),
@@ -154,11 +154,13 @@ fn moves(moves: Option<&api::Moves>) -> List {
     }
 }
 
-fn groups_list(groups: &[api::Group]) -> List {
+fn groups_list(groups: &[api::Group], proxies: &[api::Proxy]) -> List {
     let nothing = api::ServerFacts::default();
     let master = |group: &api::Group| group.servers.first().and_then(|master| master.facts.clone());
-    let ops = |facts: &api::ServerFacts| -> u64 {
-        facts.info.get("instantaneous_ops_per_sec").and_then(|ops| ops.parse().ok()).unwrap_or(0)
+    let rates = load::server_rates(proxies);
+    let ops = |group: &api::Group| -> Option<u64> {
+        let rates = rates.as_ref()?;
+        Some(group.servers.iter().filter_map(|server| rates.get(&*server.addr)).sum())
     };
     let row = |group: &api::Group| {
         let facts = master(group).unwrap_or_else(|| nothing.clone());
@@ -180,7 +182,7 @@ fn groups_list(groups: &[api::Group]) -> List {
             plain(group.gid),
             plain(group.servers.first().map_or("", |master| &master.addr)),
             plain(group.slots),
-            if facts.error.is_empty() { plain(count(ops(&facts))) } else { plain("-") },
+            ops(group).map_or_else(|| plain("-"), |ops| plain(count(ops))),
             if facts.role.is_empty() { plain("-") } else { plain(count(facts.keys)) },
             memory,
             replicas(group),
@@ -188,7 +190,7 @@ fn groups_list(groups: &[api::Group]) -> List {
         ]
     };
     let mut busiest: Vec<&api::Group> = groups.iter().collect();
-    busiest.sort_by_cached_key(|group| Reverse(master(group).map_or(0, |facts| ops(&facts))));
+    busiest.sort_by_cached_key(|group| Reverse(ops(group)));
     List {
         title: "Groups",
         columns: &["group", "master", "slots", "ops/s", "keys", "memory", "replicas", "state"],
@@ -271,7 +273,7 @@ fn hot_keys(proxies: &[api::Proxy]) -> List {
         vec![
             plain(key),
             plain(hot.database),
-            plain(count(hot.ops_per_s)),
+            plain(crate::output::estimate(hot.ops_per_s, hot.ops_per_s_error, count)),
             cached,
             plain(hot.server),
         ]

@@ -16,6 +16,8 @@ pub use meter::{Meter, Rates};
 /// How many clients that write a hot key are named.
 const WRITERS_MAX: usize = 3;
 
+const REQUEST_CHARS_MAX: usize = 256;
+
 /// How many commands and clients of an overloaded server are named, and from which share on.
 const SHARES_MAX: usize = 5;
 const SHARE_PER_MILLE_MIN: u32 = 1;
@@ -26,11 +28,15 @@ const SHARE_PER_MILLE_MIN: u32 = 1;
 pub fn hot_keys<'a>(lists: impl IntoIterator<Item = &'a HotKey>, max: usize) -> Vec<HotKey> {
     let mut keys: BTreeMap<(u32, &[u8]), HotKey> = BTreeMap::new();
     for hot in lists {
-        let known = keys.entry((hot.database, &hot.key)).or_default();
+        let exact = || HotKey { ops_per_s_error: Some(0), ..HotKey::default() };
+        let known = keys.entry((hot.database, &hot.key)).or_insert_with(exact);
+        // The samples of shards are independent.
+        let errors = known.ops_per_s_error.zip(hot.ops_per_s_error);
+        let ops_per_s_error = errors.map(|(one, other)| (one as f64).hypot(other as f64) as u64);
         let ops_per_s = known.ops_per_s + hot.ops_per_s;
         let cached = known.cached || hot.cached;
         let writers = merged(std::mem::take(&mut known.writers), &hot.writers);
-        *known = HotKey { ops_per_s, cached, writers, ..hot.clone() };
+        *known = HotKey { ops_per_s, ops_per_s_error, cached, writers, ..hot.clone() };
     }
     let mut keys: Vec<HotKey> = keys.into_values().collect();
     keys.sort_by_key(|hot| Reverse(hot.ops_per_s));
@@ -121,10 +127,36 @@ pub fn shown(key: &[u8], max: usize) -> String {
         }
         _ => format!("\"{}\"", key.escape_ascii()),
     };
+    cut(text, max)
+}
+
+/// A text of at most `max` characters, and three dots if it was longer.
+#[must_use]
+pub fn cut(text: String, max: usize) -> String {
     match text.char_indices().nth(max) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text,
     }
+}
+
+/// A request in readable form, cut after 256 characters.
+#[must_use]
+pub fn shown_request(args: &[Vec<u8>]) -> String {
+    let words = Vec::from_iter(args.iter().map(|arg| shown(arg, usize::MAX)));
+    cut(words.join(" "), REQUEST_CHARS_MAX)
+}
+
+/// The requests of clients per second that each server gets, by its address. Its own figure would
+/// include those of Codis. `None` if a proxy of an older release does not report them.
+#[must_use]
+pub fn server_rates(proxies: &[api::Proxy]) -> Option<BTreeMap<&str, u64>> {
+    let mut all = BTreeMap::new();
+    for (stats, _) in present(proxies) {
+        for (server, rate) in &stats.server_rates.as_ref()?.requests_per_second {
+            *all.entry(server.as_str()).or_default() += rate;
+        }
+    }
+    Some(all)
 }
 
 /// The counters of the connected proxies, with their addresses.

@@ -308,6 +308,8 @@ pub struct ShardStats {
     pub busy_clients: Vec<BusyClient>,
     /// The requests for each slot in 1,000 seconds, from samples. Empty without samples.
     pub slot_loads: Vec<u64>,
+    /// The requests of clients per second, by the address of their server.
+    pub server_rates: Vec<(String, u64)>,
 }
 
 /// How long a master has been silent, as one shard sees it.

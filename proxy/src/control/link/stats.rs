@@ -28,9 +28,8 @@ const UNHEARD_MIN: Duration = Duration::from_millis(500);
 /// How many kinds of cross-slot requests that work are reported, and as many that fail.
 const CROSS_SLOTS_MAX: usize = 32;
 
-/// How many slow requests are reported, and how many characters of each.
-const SLOW_MAX: usize = 16;
-const SLOW_CHARS_MAX: usize = 256;
+/// How many slow requests are reported.
+const SLOW_MAX: usize = 32;
 
 /// How many hot keys, big keys and busy clients are reported.
 const BUSIEST_MAX: usize = 16;
@@ -111,6 +110,7 @@ async fn count(state: &State, meter: &mut UsageMeter) -> wire::Stats {
         certificates: codis_member::server::certificates::reported(&state.certificates()),
         clock_unix_ms: codis_service::clock::own_unix_ms(),
         slot_loads: slot_loads(&snapshot.shards),
+        server_rates: Some(server_rates(&snapshot.shards)),
         commands: snapshot.totals.commands.iter().map(command).collect(),
     }
 }
@@ -131,6 +131,14 @@ fn refused_connections(shards: &[ShardStats]) -> Vec<wire::RefusedConnection> {
     let by_master: BTreeMap<_, _> =
         all.into_iter().map(|refused| (&refused.address, refused)).collect();
     by_master.into_values().cloned().collect()
+}
+
+fn server_rates(shards: &[ShardStats]) -> wire::ServerRates {
+    let mut all = wire::ServerRates::default();
+    for (server, rate) in shards.iter().flat_map(|shard| &shard.server_rates) {
+        *all.requests_per_second.entry(server.clone()).or_default() += rate;
+    }
+    all
 }
 
 fn slot_loads(shards: &[ShardStats]) -> Vec<u64> {
@@ -165,22 +173,14 @@ fn slow<'a>(of_shards: impl Iterator<Item = &'a SlowEntry>) -> Vec<wire::SlowReq
     let one = |entry: &SlowEntry| wire::SlowRequest {
         unix_time_s: entry.unix_time_s,
         duration_us: entry.duration_us,
-        request: shown(&entry.args),
+        request: load::shown_request(&entry.args),
         client: entry.addr.clone(),
         name: entry.name.clone(),
         server: entry.backend.clone(),
+        user: entry.user.clone(),
+        others: entry.others,
     };
     newest.into_iter().map(one).collect()
-}
-
-/// A request in readable form.
-fn shown(args: &[Vec<u8>]) -> String {
-    let arg = |arg: &Vec<u8>| load::shown(arg, usize::MAX);
-    let text = args.iter().map(arg).collect::<Vec<_>>().join(" ");
-    match text.char_indices().nth(SLOW_CHARS_MAX) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text,
-    }
 }
 
 /// The clients of all shards with the most traffic, busiest first.
@@ -235,12 +235,14 @@ mod tests {
             args: args.iter().map(|arg| arg.to_vec()).collect(),
             addr: "a:1".into(),
             name: String::new(),
+            user: String::new(),
+            others: 0,
             backend: "b:1".into(),
         };
         let long = [b'x'; 300];
         let entries = [entry(1, &[b"SET", "键".as_bytes(), b"a b\n"]), entry(2, &[b"GET", &long])];
         let found = slow(entries.iter());
-        assert_eq!(found[0].request.len(), SLOW_CHARS_MAX + 3, "it is cut");
+        assert_eq!(found[0].request.len(), 256 + 3, "it is cut");
         assert_eq!(found[1].request, "SET 键 \"a b\\n\"");
         assert_eq!((found[1].client.as_str(), found[1].server.as_str()), ("a:1", "b:1"));
     }

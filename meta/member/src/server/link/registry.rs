@@ -210,6 +210,7 @@ impl Registry {
                 latencies: stats.latencies.clone(),
                 shards: stats.shards.clone(),
                 slow: stats.slow.clone(),
+                server_rates: stats.server_rates.clone(),
                 hot_keys: stats.hot_keys.clone(),
                 big_keys: stats.big_keys.clone(),
                 busy_clients: stats.busy_clients.clone(),

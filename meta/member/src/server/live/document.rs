@@ -340,7 +340,7 @@ fn slow(proxies: &[api::Proxy]) -> Value {
     all.sort_by_key(|(_, slow)| std::cmp::Reverse((slow.unix_time_s, slow.duration_us)));
     all.truncate(SLOW_MAX);
     let one = |(proxy, slow): (String, SlowRequest)| {
-        let SlowRequest { unix_time_s, duration_us, request, client, name, server } = slow;
+        let SlowRequest { unix_time_s, duration_us, request, client, name, server, .. } = slow;
         json!([unix_time_s, duration_us, request, client, name, server, proxy])
     };
     all.into_iter().map(one).collect()

@@ -133,6 +133,7 @@ impl Engine {
         let source = &mut self.core.backends[backend];
         let Some(entry) = source.in_flight.front().copied() else { return };
         source.reply.follows_large = true;
+        self.slowlog.end_stall(&source.address);
         if source.is_between_pieces() {
             self.traffic.on_large_reply(&mut self.core, backend, &entry);
         }

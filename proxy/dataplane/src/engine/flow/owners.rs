@@ -36,7 +36,7 @@ impl Engine {
             Kind::Role => self.core.on_role(backend, entry, reply),
             Kind::Swallow => {
                 // It may be a client's request in a transaction.
-                self.traffic.sample(&mut self.core, backend, entry);
+                self.traffic.count(&mut self.core, backend, entry);
                 self.core.on_swallowed(backend, entry, reply);
                 if entry.command == ids::CLIENT_TRACKING {
                     self.trackers.on_options_changed(&mut self.core, backend);
@@ -71,9 +71,11 @@ impl Engine {
                 }
             }
             Kind::Queued { session } => {
+                self.traffic.count(&mut self.core, backend, entry);
                 self.transactions.on_queued(&mut self.core, backend, session, Ok(reply))
             }
             Kind::Blocked { session } => {
+                self.traffic.count(&mut self.core, backend, entry);
                 self.blocking.on_unblocked(&mut self.core, backend, session, reply)
             }
             Kind::StreamEnd { session } => {
@@ -88,7 +90,10 @@ impl Engine {
             Kind::Topic { .. } | Kind::Flush { .. } => {
                 debug_assert!(false, "only a subscriber has these");
             }
-            Kind::Fan { fan, part, .. } => self.fans.on_fan_part(&mut self.core, fan, part, reply),
+            Kind::Fan { fan, part, .. } => {
+                self.notice_part(backend, entry);
+                self.fans.on_fan_part(&mut self.core, fan, part, reply);
+            }
             Kind::Acks { line, part } => self.fans.on_acks(&mut self.core, line, part, reply),
         }
     }

@@ -71,6 +71,7 @@ impl Engine {
             hot_keys: self.traffic.hot_keys(&self.core, &self.cache),
             big_keys: self.traffic.big_keys(),
             slot_loads: self.traffic.slot_loads(&self.core),
+            server_rates: self.traffic.server_rates(&self.core),
             busy_clients: self.traffic.busy_clients(&self.core),
             ..ShardStats::default()
         }

@@ -1,9 +1,18 @@
 //! The slow log of a shard.
+//!
+//! One slow request delays all others on its server, and their replies come together. The proxy
+//! cannot tell which of them has caused that *stall*. So it logs a few of each kind, and counts the
+//! others. Otherwise the victims would push the cause out of the log.
 
 use crate::clients::SlowEntry;
+use crate::command::CommandId;
+use crate::engine::core::servers::health::may_take_long;
 use crate::engine::core::{Core, InFlight, Kind};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::strict_integer;
+use crate::topology::Address;
+use ahash::AHashMap;
+use codis_conventions::reserved::is_reserved;
 use std::collections::VecDeque;
 
 /// Like Redis, log at most this many arguments...
@@ -12,7 +21,10 @@ const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 
 /// How many entries are included in the counters of a shard.
-const NEWEST_MAX: usize = 16;
+const NEWEST_MAX: usize = 32;
+
+/// How many requests of one kind are logged per stall.
+const OF_KIND_MAX: usize = 2;
 
 /// Stands in place of the server if the cache for hot keys has answered.
 const CACHE: &str = "cache (hot key)";
@@ -22,9 +34,65 @@ const CACHE: &str = "cache (hot key)";
 pub(crate) struct Slowlog {
     entries: VecDeque<SlowEntry>,
     next_id: u64,
+    /// The latest stall of each server.
+    stalls: AHashMap<Address, Stall>,
+}
+
+/// A command, with its script if it runs one. `None` for all commands that cannot take long.
+type RequestKind = Option<(CommandId, Vec<u8>)>;
+
+#[derive(Debug)]
+struct Stall {
+    /// When its first and its latest reply came.
+    ended_us: u64,
+    latest_us: u64,
+    /// The ids of its entries.
+    logged: AHashMap<RequestKind, Vec<u64>>,
+}
+
+fn kind_of(id: CommandId, args: &[Vec<u8>]) -> RequestKind {
+    let runs_script = ["eval", "fcall"].iter().any(|name| id.command().name.starts_with(name));
+    let script = args.get(1).filter(|_| runs_script).cloned().unwrap_or_default();
+    may_take_long(id).then_some((id, script))
+}
+
+/// Whether a request of a fan-out is the client's command, and not one that the proxy adds.
+fn is_clients_own(id: CommandId, args: &[Vec<u8>]) -> bool {
+    let name = id.command().name.split('|').next().unwrap_or_default();
+    args.first().is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()))
+        && !args.iter().any(|arg| is_reserved(arg))
 }
 
 impl Slowlog {
+    /// Adds a slow request to its stall. Returns whether it gets the next entry.
+    fn admit(&mut self, core: &Core, server: &Address, kind: RequestKind, elapsed_us: u32) -> bool {
+        let (now_us, slow_us) = (core.now_us, u64::from(core.settings.slow_us));
+        let sent_us = now_us.saturating_sub(elapsed_us.into());
+        let is_open = |stall: &Stall| now_us - stall.latest_us < slow_us;
+        if !self.stalls.get(server).is_some_and(|it| is_open(it) && sent_us < it.ended_us) {
+            self.stalls.retain(|other, stall| other != server && is_open(stall));
+        }
+        let new = || Stall { ended_us: now_us, latest_us: now_us, logged: AHashMap::new() };
+        let stall = self.stalls.entry(Address::clone(server)).or_insert_with(new);
+        stall.latest_us = now_us;
+        let logged = stall.logged.entry(kind).or_default();
+        let Some(last) = logged.get(OF_KIND_MAX - 1) else {
+            logged.push(self.next_id);
+            return true;
+        };
+        if let Some(entry) = self.entries.get_mut((self.next_id - 1 - last) as usize) {
+            entry.others += 1;
+        }
+        false
+    }
+
+    /// A large reply has come, whose request may be slow by itself.
+    pub(crate) fn end_stall(&mut self, server: &Address) {
+        if !self.stalls.is_empty() {
+            self.stalls.remove(server);
+        }
+    }
+
     fn push(&mut self, mut entry: SlowEntry, len_max: usize) {
         entry.id = self.next_id;
         self.next_id += 1;
@@ -95,11 +163,13 @@ impl Slowlog {
             }
             None => vec![entry.command.command().name.as_bytes().to_vec()],
         };
-        let session = match entry.kind {
-            // The part of a split request that went to this server is logged like a request.
-            Kind::Part { .. } => core.asker_of(entry),
-            _ => entry.session(),
-        };
+        if matches!(entry.kind, Kind::Fan { .. }) && !is_clients_own(entry.command, &args)
+            || !self.admit(core, &source.address, kind_of(entry.command, &args), elapsed_us)
+        {
+            return;
+        }
+        // The part of a split request that went to this server is logged like a request.
+        let session = core.session_of(entry);
         let server = match has_hot_key {
             true => format!("{} (hot key)", source.address),
             false => source.address.to_string(),
@@ -115,7 +185,9 @@ impl Slowlog {
         request: &[u8],
         elapsed_us: u32,
     ) {
-        if core.settings.config.slowlog_max_len > 0 {
+        if core.settings.config.slowlog_max_len > 0
+            && self.admit(core, &Address::from(CACHE), None, elapsed_us)
+        {
             self.add_slow(core, Some(session), logged_args(request), elapsed_us, CACHE.to_owned());
         }
     }
@@ -138,6 +210,8 @@ impl Slowlog {
             args,
             addr: peer.map_or_else(String::new, |peer| peer.to_string()),
             name: name.unwrap_or_default(),
+            user: session.map_or("", |session| core.users.get(session.user).name()).to_owned(),
+            others: 0,
             backend,
         };
         self.push(slow, core.settings.config.slowlog_max_len);
@@ -154,6 +228,7 @@ impl Slowlog {
 
     pub(crate) fn reset(&mut self) {
         self.entries.clear();
+        self.stalls.clear();
     }
 }
 

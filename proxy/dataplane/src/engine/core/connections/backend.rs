@@ -143,6 +143,8 @@ pub(crate) struct Backend {
     /// The scripts loaded on this connection; `None` until the first script is called.
     pub(crate) loaded: Option<Box<Loaded>>,
     pub(crate) counters: BackendMetrics,
+    /// The requests of clients since the traffic was last evaluated.
+    pub(crate) client_requests: u64,
     /// How long the newest PING took; 0 before the first.
     pub(crate) ping_us: u32,
     pub(crate) handshake: Handshake,
@@ -320,6 +322,7 @@ impl Backend {
             runs_on: false,
             loaded: None,
             counters: BackendMetrics::default(),
+            client_requests: 0,
             ping_us: 0,
             times: Times::default(),
             reply: Reading::default(),
@@ -354,6 +357,7 @@ impl Backend {
         self.written = self.written.wrapping_add(bytes.len() as u32);
         self.in_flight.push_back(entry);
         self.counters.requests += 1;
+        self.client_requests += u64::from(entry.is_of_client());
         self.output.write(pool, bytes);
     }
 
@@ -373,6 +377,7 @@ impl Backend {
         self.written = self.written.wrapping_add(len as u32);
         self.in_flight.push_back(entry);
         self.counters.requests += 1;
+        self.client_requests += u64::from(entry.is_of_client());
     }
 
     /// Appends arguments to the request that was pushed last.

@@ -135,6 +135,17 @@ impl InFlight {
         }
     }
 
+    /// Whether a client has sent it, or the request that it is a part of.
+    #[inline(always)]
+    pub(crate) fn is_of_client(&self) -> bool {
+        match self.kind {
+            Kind::Silent { .. } | Kind::Queued { .. } => true,
+            // Those with keys are in a transaction.
+            Kind::Swallow => !self.command.command().specs.is_empty(),
+            kind => kind.is_for_client(),
+        }
+    }
+
     /// The session that it belongs to, if it belongs to exactly one.
     pub(crate) fn session(&self) -> Option<SessionId> {
         match self.kind {

@@ -181,6 +181,7 @@ impl Cache {
                 database: database.into(),
                 key: key.to_vec(),
                 ops_per_s: entry.reads_per_s,
+                ops_per_s_error: Some(0),
                 server: address.to_string(),
                 cached: true,
                 writers: Vec::new(),

@@ -1,7 +1,7 @@
 //! The keys that occur most often in the samples.
 
 use super::writers::{Writer, Writers};
-use super::{Key, LIST_MAX};
+use super::{Key, LIST_MAX, per_s};
 use crate::topology::Address;
 use codis_proto::link::v1::{HotKey, KeyWriter};
 use std::cmp::Reverse;
@@ -15,10 +15,10 @@ const HALF_LIFE_US: u64 = 30_000_000;
 
 /// Keys with fewer samples than this are not reported: they may be there by chance. A key with
 /// fewer sampled writes is reported without the clients that write it.
-const SAMPLES_MIN: u32 = 5;
+const SAMPLES_MIN: u64 = 5;
 
 /// See [`HotKeys::often_read`].
-const WRITES_ONE_IN: u32 = 8;
+const WRITES_ONE_IN: u64 = 8;
 
 /// Counts keys with the Space-Saving algorithm: a new key replaces the least frequent one, and
 /// inherits its count. So a frequent key is never missed, and the error of its count is at most
@@ -26,83 +26,95 @@ const WRITES_ONE_IN: u32 = 8;
 #[derive(Debug, Default)]
 pub(super) struct HotKeys {
     counts: HashMap<Key, Count, ahash::RandomState>,
-    samples: u32,
-    /// All requests with keys. They are halved together with the counts.
-    calls: u64,
     halved_us: u64,
 }
 
 #[derive(Debug)]
 struct Count {
-    samples: u32,
-    /// How many of them were writes.
-    writes: u32,
-    /// The part of `samples` that was inherited from the replaced key.
-    inherited: u32,
-    /// The length of the rounds in which it was counted, in microseconds, and its certain samples
-    /// in them. They are halved together with the counts.
+    /// The requests that its samples stand for, and the variance of that estimate.
+    requests: u64,
+    variance: u64,
+    /// The count of the key that it has replaced.
+    inherited: u64,
+    samples: u64,
+    /// How many of the samples were writes.
+    writes: u64,
+    /// The length of the rounds in which it was counted, in microseconds, and its requests in them.
+    /// They are halved together with the counts.
     elapsed_us: u64,
-    in_rounds: u32,
+    in_rounds: u64,
     server: Address,
     writers: Writers,
 }
 
 impl Count {
-    /// The samples that were certainly of this key.
-    fn certain(&self) -> u32 {
-        self.samples - self.inherited
+    /// Its average since it was first counted, so a key that has just become hot is seen at once. 0
+    /// unless it is certainly frequent.
+    fn rate(&self) -> u64 {
+        if self.samples >= SAMPLES_MIN { per_s(self.in_rounds, self.elapsed_us) } else { 0 }
+    }
+
+    /// The clients that write it most, if it is written often.
+    fn writers(&self) -> Vec<KeyWriter> {
+        if self.writes < SAMPLES_MIN {
+            return Vec::new();
+        }
+        self.writers.most(|writes| self.rate().saturating_mul(writes) / self.requests.max(1))
     }
 }
 
 impl HotKeys {
-    /// Counts a sample.
-    pub(super) fn count(&mut self, key: &Key, server: &Address, is_write: bool) {
-        self.samples += 1;
-        let writes = u32::from(is_write);
-        if let Some(count) = self.counts.get_mut(key) {
-            count.samples += 1;
-            count.writes += writes;
-            if count.server != *server {
-                count.server = Address::clone(server);
-            }
-            return;
+    /// Counts a sample that stands for this many requests.
+    pub(super) fn count(&mut self, key: &Key, server: &Address, is_write: bool, requests: u64) {
+        if !self.counts.contains_key(key) {
+            self.admit(key, server);
         }
+        let Some(count) = self.counts.get_mut(key) else { return };
+        count.requests += requests;
+        count.variance = count.variance.saturating_add(requests.saturating_mul(requests - 1));
+        count.samples += 1;
+        count.writes += u64::from(is_write);
+        if count.server != *server {
+            count.server = Address::clone(server);
+        }
+    }
+
+    fn admit(&mut self, key: &Key, server: &Address) {
         let mut inherited = 0;
+        let totals = self.counts.iter().map(|(key, count)| (count.requests + count.inherited, key));
         if self.counts.len() >= KEYS_MAX
-            && let Some((least, count)) = self.counts.iter().min_by_key(|(_, count)| count.samples)
+            && let Some((total, least)) = totals.min_by_key(|(total, _)| *total)
         {
-            inherited = count.samples;
+            inherited = total;
             let least = least.clone();
             self.counts.remove(&least);
         }
-        let server = Address::clone(server);
-        let writers = Writers::default();
         let count = Count {
-            samples: inherited + 1,
-            writes,
+            requests: 0,
+            variance: 0,
             inherited,
+            samples: 0,
+            writes: 0,
             elapsed_us: 0,
             in_rounds: 0,
-            server,
-            writers,
+            server: Address::clone(server),
+            writers: Writers::default(),
         };
         self.counts.insert(key.clone(), count);
     }
 
     /// Counts the client of a sampled write.
-    pub(super) fn count_writer(&mut self, key: &Key, writer: Writer) {
+    pub(super) fn count_writer(&mut self, key: &Key, writer: Writer, requests: u64) {
         if let Some(count) = self.counts.get_mut(key) {
-            count.writers.count(writer);
+            count.writers.count(writer, requests);
         }
     }
 
-    /// Notes how many requests with keys came in the last `elapsed_us`. Halves the counts, if that
-    /// is due.
-    pub(super) fn age(&mut self, now_us: u64, calls: u64, elapsed_us: u64) {
-        self.calls += calls;
+    /// Ends a round of this length. Halves the counts, if that is due.
+    pub(super) fn age(&mut self, now_us: u64, elapsed_us: u64) {
         for count in self.counts.values_mut() {
             count.elapsed_us += elapsed_us;
-            count.in_rounds = count.certain();
+            count.in_rounds = count.requests;
         }
         // After a pause, more than one half-life may have passed.
         let times = ((now_us - self.halved_us) / HALF_LIFE_US).min(31) as u32;
@@ -110,12 +122,12 @@ impl HotKeys {
             return;
         }
         self.halved_us = now_us;
-        self.samples >>= times;
-        self.calls >>= times;
         self.counts.retain(|_, count| {
+            count.requests >>= times;
+            count.variance >>= 2 * times;
+            count.inherited >>= times;
             count.samples >>= times;
             count.writes >>= times;
-            count.inherited >>= times;
             count.elapsed_us >>= times;
             count.in_rounds >>= times;
             count.writers.halve(times);
@@ -123,55 +135,30 @@ impl HotKeys {
         });
     }
 
-    /// The keys that are certainly frequent, with their share of `calls_per_s`, the most frequent
-    /// first.
-    fn frequent(&self, calls_per_s: u64) -> Vec<(&Key, &Count, u64)> {
-        let mut frequent: Vec<(&Key, &Count)> =
-            self.counts.iter().filter(|(_, count)| count.certain() >= SAMPLES_MIN).collect();
-        frequent.sort_unstable_by_key(|(key, count)| (Reverse(count.certain()), &*key.name));
-        let per_s = |count: &Count| self.share(count.certain(), calls_per_s);
-        frequent.into_iter().map(|(key, count)| (key, count, per_s(count))).collect()
+    /// A key's requests per second; 0 unless it is certainly frequent.
+    pub(super) fn rate(&self, key: &Key) -> u64 {
+        self.counts.get(key).map_or(0, Count::rate)
     }
 
-    /// A key's share of `calls_per_s`; 0 unless it is certainly frequent.
-    pub(super) fn rate(&self, key: &Key, calls_per_s: u64) -> u64 {
-        let samples = self.counts.get(key).map(Count::certain);
-        self.share(samples.filter(|samples| *samples >= SAMPLES_MIN).unwrap_or(0), calls_per_s)
+    /// The keys with at least this many requests per second, the most frequent first.
+    fn frequent(&self, per_s_min: u64) -> Vec<(&Key, &Count)> {
+        let mut found = Vec::from_iter(self.counts.iter().filter(|it| it.1.rate() >= per_s_min));
+        found.sort_unstable_by_key(|(key, count)| (Reverse(count.rate()), &*key.name));
+        found
     }
 
-    /// The part of `calls_per_s` that this many samples stand for.
-    fn share(&self, samples: u32, calls_per_s: u64) -> u64 {
-        calls_per_s * u64::from(samples) / u64::from(self.samples.max(1))
-    }
-
-    /// The clients that write a key most, if it is written often.
-    fn writers(&self, count: &Count, calls_per_s: u64) -> Vec<KeyWriter> {
-        if count.writes < SAMPLES_MIN {
-            return Vec::new();
-        }
-        count.writers.most(|samples| self.share(samples, calls_per_s))
-    }
-
-    /// The most frequent keys, as shown to operators. Each has its average rate since it was first
-    /// counted, so a key that has just become hot is seen at once. The present rate of all keys
-    /// says nothing about a key that is no longer used.
+    /// The most frequent keys, as shown to operators.
     pub(super) fn most(&self) -> Vec<HotKey> {
-        let one = |(key, count, _): (&Key, &Count, u64)| {
-            let calls_per_s = self.calls * 1_000_000 / count.elapsed_us;
-            HotKey {
-                database: key.database.into(),
-                key: key.shown(),
-                ops_per_s: self.share(count.in_rounds, calls_per_s),
-                server: count.server.to_string(),
-                cached: false,
-                writers: self.writers(count, calls_per_s),
-            }
+        let one = |(key, count): (&Key, &Count)| HotKey {
+            database: key.database.into(),
+            key: key.shown(),
+            ops_per_s: count.rate(),
+            ops_per_s_error: Some(per_s(2 * count.variance.isqrt(), count.elapsed_us)),
+            server: count.server.to_string(),
+            cached: false,
+            writers: count.writers(),
         };
-        let counted = self.frequent(0).into_iter().filter(|(_, count, _)| count.elapsed_us > 0);
-        let mut used: Vec<HotKey> = counted.map(one).filter(|hot| hot.ops_per_s > 0).collect();
-        used.sort_by_key(|hot| Reverse(hot.ops_per_s));
-        used.truncate(LIST_MAX);
-        used
+        self.frequent(1).into_iter().take(LIST_MAX).map(one).collect()
     }
 
     /// Forgets a key.
@@ -181,12 +168,10 @@ impl HotKeys {
 
     /// The keys with at least this many requests per second, of which at most
     /// one in [`WRITES_ONE_IN`] is a write.
-    pub(super) fn often_read(&self, per_s_min: u64, calls_per_s: u64) -> Vec<Key> {
-        let is_often_read = |(_, count, per_s): &(&Key, &Count, u64)| {
-            *per_s >= per_s_min && count.writes <= count.samples / WRITES_ONE_IN
-        };
-        let found = self.frequent(calls_per_s).into_iter().filter(is_often_read);
-        found.map(|(key, ..)| key.clone()).collect()
+    pub(super) fn often_read(&self, per_s_min: u64) -> Vec<Key> {
+        let found = self.frequent(per_s_min).into_iter();
+        let read = found.filter(|(_, count)| count.writes <= count.samples / WRITES_ONE_IN);
+        read.map(|(key, _)| key.clone()).collect()
     }
 }
 
@@ -208,9 +193,9 @@ mod tests {
                 10..15 => "second".to_owned(),
                 _ => format!("other:{sample}"),
             };
-            keys.count(&key(&name), &server, false);
+            keys.count(&key(&name), &server, false, 5);
         }
-        keys.age(1, 100_000, 1_000_000);
+        keys.age(1, 1_000_000);
         let most = keys.most();
         let names: Vec<_> = most.iter().map(|hot| String::from_utf8_lossy(&hot.key)).collect();
         assert_eq!(names, ["first", "second"], "keys that were seen once are not hot");
@@ -223,13 +208,13 @@ mod tests {
     fn keys_that_are_often_read_and_seldom_written_are_found() {
         let (mut keys, server) = (HotKeys::default(), Address::from("a:1"));
         for sample in 0..800 {
-            keys.count(&key("read"), &server, sample % 8 == 0);
-            keys.count(&key("written"), &server, sample % 7 == 0);
-            keys.count(&key(&format!("rare:{}", sample % 100)), &server, false);
+            keys.count(&key("read"), &server, sample % 8 == 0, 1);
+            keys.count(&key("written"), &server, sample % 7 == 0, 1);
+            keys.count(&key(&format!("rare:{}", sample % 100)), &server, false, 1);
         }
-        assert_eq!(keys.often_read(500, 2_400), [key("read")]);
+        keys.age(1, 1_000_000);
+        assert_eq!(keys.often_read(500), [key("read")]);
         keys.forget(&key("read"));
-        keys.age(1, 2_400, 1_000_000);
         assert_eq!(keys.most()[0].key, b"written");
     }
 
@@ -238,14 +223,14 @@ mod tests {
         let (mut keys, server) = (HotKeys::default(), Address::from("a:1"));
         for sample in 0..400 {
             for (name, is_write) in [("written", sample % 4 > 0), ("read", sample % 100 == 0)] {
-                keys.count(&key(name), &server, is_write);
+                keys.count(&key(name), &server, is_write, 10);
                 if is_write {
                     let client = if sample % 4 == 1 { "few" } else { "many" };
-                    keys.count_writer(&key(name), Writer::new(None, client));
+                    keys.count_writer(&key(name), Writer::new(None, client), 10);
                 }
             }
         }
-        keys.age(1, 8_000, 1_000_000);
+        keys.age(1, 1_000_000);
         let writers = |keys: &HotKeys, name: &str| {
             let most = keys.most();
             let hot = most.iter().find(|hot| hot.key == name.as_bytes()).expect("it is hot");
@@ -255,7 +240,7 @@ mod tests {
         let expected = [("many".to_owned(), 2_000), ("few".to_owned(), 1_000)];
         assert_eq!(writers(&keys, "written"), expected);
         assert!(writers(&keys, "read").is_empty());
-        keys.age(HALF_LIFE_US, 0, 0);
+        keys.age(HALF_LIFE_US, 0);
         assert_eq!(writers(&keys, "written"), expected, "the rates stay when counts are halved");
     }
 
@@ -265,9 +250,9 @@ mod tests {
         for second in 1..=20 {
             for sample in 0..100 {
                 let name = if second == 20 && sample < 80 { "new" } else { "old" };
-                keys.count(&key(name), &server, false);
+                keys.count(&key(name), &server, false, 10);
             }
-            keys.age(second * 1_000_000, 1000, 1_000_000);
+            keys.age(second * 1_000_000, 1_000_000);
         }
         let rates: Vec<u64> = keys.most().iter().map(|hot| hot.ops_per_s).collect();
         assert_eq!(rates, [960, 800]);
@@ -276,19 +261,19 @@ mod tests {
     #[test]
     fn a_key_that_is_no_longer_used_disappears() {
         let (mut keys, server) = (HotKeys::default(), Address::from("a:1"));
-        (0..40).for_each(|_| keys.count(&key("once"), &server, false));
-        keys.age(1, 1000, 1_000_000);
+        (0..40).for_each(|_| keys.count(&key("once"), &server, false, 25));
+        keys.age(1, 1_000_000);
         assert_eq!(keys.most()[0].ops_per_s, 1000);
         // Others are asked for from now on.
         let mut most = Vec::new();
         for second in 2..=120 {
-            (0..4).for_each(|_| keys.count(&key("now"), &server, false));
-            keys.age(second * 1_000_000, 1000, 1_000_000);
+            (0..4).for_each(|_| keys.count(&key("now"), &server, false, 250));
+            keys.age(second * 1_000_000, 1_000_000);
             most = keys.most();
         }
         assert_eq!((most.len(), &most[0].key[..]), (1, &b"now"[..]));
         assert!((900..=1000).contains(&most[0].ops_per_s), "{}", most[0].ops_per_s);
-        keys.age(1000 * HALF_LIFE_US, 0, 1000 * HALF_LIFE_US);
+        keys.age(1000 * HALF_LIFE_US, 1000 * HALF_LIFE_US);
         assert!(keys.counts.is_empty());
     }
 }

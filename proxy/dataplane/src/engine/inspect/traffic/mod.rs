@@ -1,9 +1,8 @@
 //! Samples of a shard's traffic: hot keys, big keys, busy clients and the load of each slot.
 //!
-//! Every few milliseconds, one reply is inspected together with its request. `Traffic::notice_us`
-//! is 0 until then, so that the reply takes the path of slow requests. All replies are compared
-//! with that limit anyway, so the others cost nothing extra. The samples are evaluated once per
-//! second.
+//! Each reply has the same chance of one in `Traffic::interval` to be sampled with its request, and
+//! then counts for that many. So a burst of requests weighs as much as the same requests spread
+//! over time. The interval follows the load, and the samples are evaluated once per second.
 //!
 //! Only the server knows how much memory a key uses. It is asked with MEMORY USAGE, for some of the
 //! sampled keys.
@@ -23,16 +22,17 @@ use crate::resp::{Request, encode, read};
 use crate::topology::Address;
 use ahash::AHashMap;
 use clients::BusyClients;
+use codis_conventions::reserved::is_reserved;
 use codis_proto::link::v1::{BigKey, BusyClient, HotKey};
 use keys::HotKeys;
 use slots::SlotLoads;
 use std::cmp::Reverse;
 use writers::Writer;
 
-/// A sample is given up after this many requests without a key in a row.
-const KEYLESS_MAX: u32 = 8;
+/// About this many replies are sampled per second. With fewer replies, the counts are exact.
+const SAMPLES_PER_S: u64 = 250;
 
-/// The interval between samples.
+/// The interval between samples of the sessions.
 const PERIOD_US: u64 = 4_000;
 
 /// The interval between evaluations.
@@ -40,12 +40,6 @@ const ROUND_US: u64 = 1_000_000;
 
 /// Rates older than this are not reported. A shard that sleeps does not update them.
 const STALE_US: u64 = 3 * ROUND_US;
-
-/// Each sample first skips a random number of replies. Otherwise the first request of a pipeline
-/// would be sampled more often than the others. The limit of that number grows with the load, from
-/// `SKIP_MIN` to `SKIP_MAX`.
-const SKIP_MIN: u64 = 16;
-const SKIP_MAX: u64 = 64;
 
 /// A shard with fewer requests per second sends MEMORY USAGE only for keys with large replies. Its
 /// servers then mostly see the requests of clients alone.
@@ -66,6 +60,9 @@ const LIST_MAX: usize = 16;
 
 /// How long a key stays out of the cache after caching did not help it, in microseconds.
 const REJECTED_US: u64 = 30_000_000;
+
+/// The client of a write is not looked for if more requests of its transaction follow.
+const TRANSACTION_MAX: usize = 128;
 
 /// How many bytes of a key are shown.
 const KEY_BYTES_MAX: usize = 256;
@@ -96,13 +93,19 @@ struct Weighed {
 /// The samples of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
-    /// Replies that took at least this long, in microseconds, are inspected.
-    notice_us: u32,
+    /// A copy of the setting, beside `countdown`.
+    slow_us: u32,
+    /// The reply that takes it to 0 is sampled.
+    countdown: u64,
+    /// The mean of `countdown` when it was drawn.
+    interval: u64,
+    /// The replies that the samples of this round stand for, and those per second of the last one.
+    replies: u64,
+    replies_per_s: u64,
+    /// When the sessions are sampled next.
     due_us: u64,
-    /// How many more replies to skip before the next sample. `None` if no sample is due.
-    skip: Option<u64>,
-    /// How many requests without a key have had the turn.
-    keyless: u32,
+    /// The requests of clients per second that each server has got in the last round.
+    server_rates: AHashMap<Address, u64>,
     keys: HotKeys,
     slots: SlotLoads,
     /// Keys that the cache has given up, and until when it does not take them again.
@@ -120,13 +123,13 @@ pub(crate) struct Traffic {
     calls_per_s: u64,
 }
 
-/// One of the keys of a request. `choose` gets their number, and returns an index. `None` if the
-/// request has no key, or if its bytes are no longer kept.
+/// One of the keys of a request, and their number. `choose` gets that, and returns an index. `None`
+/// if the request has no key, or if its bytes are no longer kept.
 fn chosen_key(
     source: &Backend,
     entry: &InFlight,
     choose: impl FnOnce(usize) -> usize,
-) -> Option<Key> {
+) -> Option<(Key, u64)> {
     let bytes = source.piece_from(entry.offset())?;
     let mut progress = Progress::default();
     let parsed = request::parse(bytes, &mut progress, &Limits::of(bytes.len()));
@@ -137,7 +140,7 @@ fn chosen_key(
             .get(1)
             .filter(|_| entry.command.command().route == command::Route::Key)?;
         let name = bytes[key.start as usize..][..key.len as usize].into();
-        return Some(Key { database: source.database, name });
+        return Some((Key { database: source.database, name }, 1));
     };
     let request = Request::new(&bytes[..len], &progress.args);
     if request.len() < 2 {
@@ -147,26 +150,23 @@ fn chosen_key(
     let mut places = Vec::new();
     command::keys(entry.command, &request, &mut places).ok()?;
     let place = *places.get(choose(places.len().max(1)))?;
-    Some(Key { database: source.database, name: request.arg(place as usize).into() })
+    let name = request.arg(place as usize);
+    let key = Key { database: source.database, name: name.into() };
+    (!is_reserved(name)).then_some((key, places.len() as u64))
 }
 
 impl Traffic {
-    /// Starts the next sample, if it is due.
+    /// Samples the sessions and ends the round, if these are due.
     #[inline]
     pub(crate) fn on_turn(&mut self, core: &mut Core, cache: &mut Cache) {
         if self.due_us <= core.now_us {
-            self.start_sample(core, cache);
+            self.on_period(core, cache);
         }
     }
 
     #[cold]
-    fn start_sample(&mut self, core: &mut Core, cache: &mut Cache) {
+    fn on_period(&mut self, core: &mut Core, cache: &mut Cache) {
         self.due_us = core.now_us + PERIOD_US;
-        if self.skip.is_none() {
-            let most = (self.calls_per_s / 1000).clamp(SKIP_MIN, SKIP_MAX);
-            self.skip = Some(core.random.u64(..most));
-            self.notice_us = 0;
-        }
         if !core.dirty_sessions.is_empty() {
             let chosen = core.dirty_sessions[core.random.usize(..core.dirty_sessions.len())];
             if let Some(session) = core.sessions.get(chosen) {
@@ -180,7 +180,6 @@ impl Traffic {
 
     /// Computes the rates since the last evaluation.
     fn end_round(&mut self, core: &mut Core, cache: &mut Cache) {
-        // Samples are taken of requests with keys only.
         let counted = (0..).map(CommandId).zip(&core.stats.commands);
         let with_keys = counted.filter(|(id, _)| !id.command().specs.is_empty());
         let calls = with_keys.map(|(_, stats)| stats.calls).sum::<u64>();
@@ -189,8 +188,11 @@ impl Traffic {
         let new_calls = calls.saturating_sub(self.calls);
         self.calls_per_s = new_calls * 1_000_000 / elapsed_us;
         (self.round_us, self.calls) = (core.now_us, calls);
-        self.keys.age(core.now_us, new_calls, elapsed_us);
-        self.slots.age(new_calls, elapsed_us);
+        self.replies_per_s = std::mem::take(&mut self.replies) * 1_000_000 / elapsed_us;
+        self.draw(core);
+        self.keys.age(core.now_us, elapsed_us);
+        self.slots.age(elapsed_us);
+        self.rate_servers(core, elapsed_us);
         self.clients.rank(&core.sessions, core.now_us);
         let now_us = core.now_us;
         self.big.retain(|big| now_us - big.at_us < BIG_US_MAX);
@@ -198,6 +200,23 @@ impl Traffic {
             Some(_) => self.update_hot_keys(core, cache, elapsed_us),
             None => self.rejected.clear(),
         }
+    }
+
+    fn rate_servers(&mut self, core: &mut Core, elapsed_us: u64) {
+        self.server_rates.clear();
+        for (_, backend) in core.backends.iter_mut().filter(|(_, it)| it.client_requests > 0) {
+            let requests = self.server_rates.entry(Address::clone(&backend.address)).or_default();
+            *requests += std::mem::take(&mut backend.client_requests);
+        }
+        self.server_rates.values_mut().for_each(|count| *count = per_s(*count, elapsed_us));
+    }
+
+    /// Draws the number of replies until the next sample. Its distribution is geometric, so it may
+    /// be drawn again at any time, and no pattern of requests can hide from it.
+    fn draw(&mut self, core: &mut Core) {
+        self.interval = (self.replies.max(self.replies_per_s) / SAMPLES_PER_S).max(1);
+        let miss = 1.0 - 1.0 / self.interval as f64;
+        self.countdown = 1 + ((1.0 - core.random.f64()).ln() / miss.ln()) as u64;
     }
 
     /// Lets the cache select its keys.
@@ -217,36 +236,34 @@ impl Traffic {
 
     /// Applies a changed `slow_us`.
     pub(crate) fn on_settings(&mut self, core: &Core) {
-        let samples = self.skip.is_some();
-        self.notice_us = if samples { 0 } else { core.settings.slow_us };
+        self.slow_us = core.settings.slow_us;
     }
 
-    /// Samples this reply, if a sample is due and enough replies were skipped.
+    /// Counts a reply that is not checked with [`Traffic::notices`].
+    pub(crate) fn count(&mut self, core: &mut Core, backend: BackendId, entry: &InFlight) {
+        self.countdown -= 1;
+        self.sample(core, backend, entry);
+    }
+
+    /// Samples the reply that was counted last, if it is the chosen one.
     pub(crate) fn sample(&mut self, core: &mut Core, backend: BackendId, entry: &InFlight) {
-        match &mut self.skip {
-            None => return,
-            Some(0) => {}
-            Some(skip) => return *skip -= 1,
+        if self.countdown > 0 {
+            return;
         }
-        // If the request has no key, the next one is tried.
-        let key = key_of(core, backend, entry);
-        self.keyless += 1;
-        if key.is_some() || self.keyless >= KEYLESS_MAX {
-            self.keyless = 0;
-            self.skip = None;
-            self.notice_us = core.settings.slow_us;
+        let requests = self.interval;
+        self.replies += requests;
+        self.draw(core);
+        let Some((key, keys)) = key_of(core, backend, entry) else { return };
+        let server = &core.backends[backend].address;
+        let is_write = command::may_write(entry.command);
+        // Only one of the request's keys is counted, so it stands for all of them.
+        self.keys.count(&key, server, is_write, requests * keys);
+        self.slots.count(core.routes.slot(key.database, &key.name), requests);
+        if is_write && let Some(writer) = writer(core, backend, entry) {
+            self.keys.count_writer(&key, writer, requests * keys);
         }
-        if let Some(key) = key {
-            let server = &core.backends[backend].address;
-            let is_write = command::may_write(entry.command);
-            self.keys.count(&key, server, is_write);
-            self.slots.count(core.routes.slot(key.database, &key.name));
-            if is_write && let Some(writer) = writer(core, backend, entry) {
-                self.keys.count_writer(&key, writer);
-            }
-            if self.calls_per_s >= WEIGH_CALLS_MIN {
-                self.weigh(core, backend, key);
-            }
+        if self.calls_per_s >= WEIGH_CALLS_MIN {
+            self.weigh(core, backend, key);
         }
     }
 
@@ -254,7 +271,7 @@ impl Traffic {
     pub(crate) fn on_large_reply(&mut self, core: &mut Core, backend: BackendId, entry: &InFlight) {
         if self.calls_per_s > 0
             && self.may_weigh(core)
-            && let Some(key) = key_of(core, backend, entry)
+            && let Some((key, _)) = key_of(core, backend, entry)
         {
             self.weigh(core, backend, key);
         }
@@ -294,9 +311,15 @@ impl Traffic {
         self.slots.rates(core.now_us.saturating_sub(self.round_us))
     }
 
+    /// See [`crate::stats::ShardStats::server_rates`].
+    pub(crate) fn server_rates(&self, core: &Core) -> Vec<(String, u64)> {
+        let current = self.server_rates.iter().filter(|_| core.now_us <= self.round_us + STALE_US);
+        current.map(|(server, rate)| (server.to_string(), *rate)).collect()
+    }
+
     /// No samples.
     pub(crate) fn new(settings: &Settings) -> Self {
-        Self { notice_us: settings.slow_us, ..Self::default() }
+        Self { slow_us: settings.slow_us, countdown: 1, interval: 1, ..Self::default() }
     }
 
     /// Handles the reply to MEMORY USAGE.
@@ -338,10 +361,8 @@ impl Traffic {
         backend: BackendId,
         entry: &InFlight,
     ) -> bool {
-        let Traffic { keys, calls_per_s, .. } = self;
-        chosen_key(&core.backends[backend], entry, |_| 0).is_some_and(|key| {
-            cache.is_hot(key.database, &key.name)
-                || keys.rate(&key, *calls_per_s) >= READS_PER_S_MIN
+        chosen_key(&core.backends[backend], entry, |_| 0).is_some_and(|(key, _)| {
+            cache.is_hot(key.database, &key.name) || self.keys.rate(&key) >= READS_PER_S_MIN
         })
     }
 
@@ -350,7 +371,7 @@ impl Traffic {
     fn often_read(&mut self, core: &Core, per_s_min: u64) -> Vec<(u16, Box<[u8]>)> {
         let now_us = core.now_us;
         self.rejected.retain(|_, until_us| *until_us > now_us);
-        let found = self.keys.often_read(per_s_min, self.calls_per_s);
+        let found = self.keys.often_read(per_s_min);
         let found = found.into_iter().filter(|key| !self.rejected.contains_key(key));
         found.map(|key| (key.database, key.name)).collect()
     }
@@ -385,27 +406,36 @@ impl Traffic {
         self.clients.busiest().filter_map(one).collect()
     }
 
-    /// Whether a reply that took this long is inspected. Its request was slow, or it may be the
-    /// next sample.
+    /// Counts a reply. Returns whether its request was slow, or must go to [`Traffic::sample`].
     #[inline(always)]
-    pub(crate) fn notices(&self, elapsed_us: u32) -> bool {
-        elapsed_us >= self.notice_us
+    pub(crate) fn notices(&mut self, elapsed_us: u32) -> bool {
+        self.countdown -= 1;
+        self.countdown == 0 || elapsed_us >= self.slow_us
     }
+}
+
+/// A count as a rate, rounded.
+fn per_s(count: u64, elapsed_us: u64) -> u64 {
+    (count as f64 * 1e6 / elapsed_us.max(1) as f64).round() as u64
 }
 
 /// The client that has sent a write. `None` if it is no longer connected.
 fn writer(core: &Core, backend: BackendId, entry: &InFlight) -> Option<Writer> {
     let session = match entry.kind {
         // It is part of a transaction, which ends with the next request that has a session.
-        Kind::Swallow => core.backends[backend].in_flight.iter().find_map(InFlight::session),
-        _ => core.asker_of(entry),
+        Kind::Swallow => core.backends[backend]
+            .in_flight
+            .iter()
+            .take(TRANSACTION_MAX)
+            .find_map(InFlight::session),
+        _ => core.session_of(entry),
     };
     let session = core.sessions.get(session?)?;
     let name = session.identity.as_deref().map_or("", |identity| identity.name.as_str());
     Some(Writer::new(session.peer, name))
 }
 
-/// One of the keys of a request, chosen at random.
-fn key_of(core: &mut Core, backend: BackendId, entry: &InFlight) -> Option<Key> {
+/// One of the keys of a request, chosen at random, and their number.
+fn key_of(core: &mut Core, backend: BackendId, entry: &InFlight) -> Option<(Key, u64)> {
     chosen_key(&core.backends[backend], entry, |count| core.random.usize(..count))
 }

@@ -31,9 +31,9 @@ impl Writer {
 #[derive(Debug)]
 struct Count {
     writer: Writer,
-    samples: u32,
-    /// The part of `samples` that was inherited from the replaced client.
-    inherited: u32,
+    writes: u64,
+    /// The part of `writes` that was inherited from the replaced client.
+    inherited: u64,
 }
 
 /// Counts the clients that write a key, in the same way as [`HotKeys`](super::keys::HotKeys) counts
@@ -42,36 +42,36 @@ struct Count {
 pub(super) struct Writers(Vec<Count>);
 
 impl Writers {
-    /// Counts a sampled write.
-    pub(super) fn count(&mut self, writer: Writer) {
+    /// Counts a sample that stands for this many writes.
+    pub(super) fn count(&mut self, writer: Writer, writes: u64) {
         if let Some(known) = self.0.iter_mut().find(|known| known.writer == writer) {
-            known.samples += 1;
+            known.writes += writes;
             return;
         }
         let mut inherited = 0;
         if self.0.len() >= WRITERS_MAX
-            && let Some(least) = (0..self.0.len()).min_by_key(|place| self.0[*place].samples)
+            && let Some(least) = (0..self.0.len()).min_by_key(|place| self.0[*place].writes)
         {
-            inherited = self.0.swap_remove(least).samples;
+            inherited = self.0.swap_remove(least).writes;
         }
-        self.0.push(Count { writer, samples: inherited + 1, inherited });
+        self.0.push(Count { writer, writes: inherited + writes, inherited });
     }
 
     /// Halves the counts this many times.
     pub(super) fn halve(&mut self, times: u32) {
         self.0.retain_mut(|count| {
-            count.samples >>= times;
+            count.writes >>= times;
             count.inherited >>= times;
-            count.samples > 0
+            count.writes > 0
         });
     }
 
-    /// The clients that write most, the most frequent first. `per_s` converts samples to a rate.
-    pub(super) fn most(&self, per_s: impl Fn(u32) -> u64) -> Vec<KeyWriter> {
+    /// The clients that write most, the most frequent first. `per_s` converts writes to a rate.
+    pub(super) fn most(&self, per_s: impl Fn(u64) -> u64) -> Vec<KeyWriter> {
         let one = |count: &Count| KeyWriter {
             host: count.writer.host.map_or_else(|| address(None), |host| host.to_string()),
             name: count.writer.name.to_string(),
-            ops_per_s: per_s(count.samples - count.inherited),
+            ops_per_s: per_s(count.writes - count.inherited),
         };
         let mut most: Vec<KeyWriter> = self.0.iter().map(one).collect();
         most.retain(|writer| writer.ops_per_s > 0);
@@ -93,15 +93,15 @@ mod tests {
     fn the_connections_of_a_host_with_the_same_name_are_one_client() {
         let mut writers = Writers::default();
         for port in 1..=30 {
-            writers.count(writer(&format!("10.0.0.1:{port}"), "cart"));
+            writers.count(writer(&format!("10.0.0.1:{port}"), "cart"), 1);
             if port % 2 == 0 {
-                writers.count(writer(&format!("10.0.0.1:{port}"), "stock"));
+                writers.count(writer(&format!("10.0.0.1:{port}"), "stock"), 1);
             }
             if port % 3 == 0 {
-                writers.count(Writer::new(None, ""));
+                writers.count(Writer::new(None, ""), 1);
             }
         }
-        let most = writers.most(u64::from);
+        let most = writers.most(|writes| writes);
         let shown = |one: &KeyWriter| format!("{} {} {}", one.host, one.name, one.ops_per_s);
         let shown: Vec<String> = most.iter().map(shown).collect();
         assert_eq!(shown, ["10.0.0.1 cart 30", "10.0.0.1 stock 15", "unix:0  10"]);
@@ -112,10 +112,10 @@ mod tests {
         let mut writers = Writers::default();
         for sample in 0..400 {
             let host = if sample % 4 == 0 { 0 } else { 1 + sample % 200 };
-            writers.count(writer(&format!("10.0.0.{host}:1"), &"n".repeat(100)));
+            writers.count(writer(&format!("10.0.0.{host}:1"), &"n".repeat(100)), 1);
         }
         assert_eq!(writers.0.len(), WRITERS_MAX);
-        let most = writers.most(u64::from);
+        let most = writers.most(|writes| writes);
         assert_eq!((most.len(), &*most[0].host), (LIST_MAX, "10.0.0.0"));
         assert_eq!(most[0].name.len(), NAME_BYTES_MAX);
     }
