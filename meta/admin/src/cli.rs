@@ -91,7 +91,7 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show members, groups, slots and proxies, and their problems
+    /// Show whether the product is healthy, its problems, what is running, and its parts
     #[command(
         after_help = "Examples:\n  codis-admin status\n  codis-admin status --check > /dev/null || \
                       page-somebody"
@@ -100,6 +100,9 @@ pub(crate) enum Command {
         /// Exit with 1 if clients get errors or the next failure may cause that, for scripts
         #[arg(long)]
         check: bool,
+        /// Also show epochs, terms, tokens and the slots of each group
+        #[arg(long)]
+        verbose: bool,
     },
     /// Form groups from servers, and give them the slots; safe to repeat
     #[command(after_help = "Examples:

@@ -173,13 +173,15 @@ pub(crate) fn parse(text: &str, product: &Product) -> Result<api::Declaration, S
     if text.ends_with(|last: char| last.is_ascii_digit()) {
         return Err("it ends in a number without a line break, so it may be cut off".into());
     }
-    let file: File = toml::from_str(text).map_err(|error| match error.span() {
-        // The whole error quotes the line, which may have a password.
-        Some(span) if text.contains("users") => {
-            let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
-            format!("line {line}: {}", error.message())
+    let file: File = toml::from_str(text).map_err(|error| {
+        let Some(span) = error.span() else { return error.to_string().trim_end().to_owned() };
+        let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
+        match codis_service::config::odd_space(text, span.start) {
+            Some(cause) => format!("line {line}: {cause}"),
+            // The whole error quotes the line, which may have a password.
+            None if text.contains("users") => format!("line {line}: {}", error.message()),
+            None => error.to_string().trim_end().to_owned(),
         }
-        _ => error.to_string().trim_end().to_owned(),
     })?;
     let server = |Server { addr, zone, group }| {
         Ok(api::DeclaredServer {

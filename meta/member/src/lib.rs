@@ -6,7 +6,7 @@
 //!
 //! [`daemon`] builds a whole member from these, using the configuration ([`config`]) and the
 //! command line ([`cli`]). [`auth`] is the token that every call carries, and [`json`] writes
-//! messages as JSON.
+//! messages as JSON. [`load`] and [`states`] are what the web page and `codis-admin` both show.
 
 pub mod auth;
 pub mod backup;
@@ -18,6 +18,7 @@ pub mod daemon;
 pub mod json;
 pub mod load;
 pub mod server;
+pub mod states;
 pub mod transport;
 pub mod users;
 

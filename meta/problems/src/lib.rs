@@ -8,6 +8,7 @@
 //! problems. This crate finds no problems itself.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use codis_proto::admin::v1 as api;
 pub use codis_proto::problem::v1::{Effect, Phrase, Problem, Remedy, Severity, Subject};
@@ -72,8 +73,8 @@ pub mod reasons;
 mod status;
 
 pub use catalogue::Code;
-use reason::fill_chinese;
-pub use reason::{NESTED, Reason, templates};
+use reason::reasons_among;
+pub use reason::{Reason, recognised};
 #[cfg(feature = "grpc")]
 pub use status::{attach, attached, unavailable};
 
@@ -127,6 +128,7 @@ impl From<catalogue::Arguments> for Problem {
             effect: effect.into(),
             remedy: remedy.into(),
             text: fill(entry.english, &arguments),
+            reasons: reasons_among(&arguments),
             arguments,
             ..Self::default()
         }
@@ -136,7 +138,7 @@ impl From<catalogue::Arguments> for Problem {
 impl From<phrases::Arguments> for Phrase {
     fn from(arguments: phrases::Arguments) -> Self {
         let (entry, arguments) = arguments.take();
-        Self { code: entry.code.to_owned(), arguments }
+        Self { code: entry.code.to_owned(), reasons: reasons_among(&arguments), arguments }
     }
 }
 
@@ -158,11 +160,36 @@ fn fill(text: &str, arguments: &Values) -> String {
     filled
 }
 
+/// The English and the Chinese text of each problem, phrase and reason, by its code in a phrase.
+pub static TEXTS: LazyLock<BTreeMap<String, [&str; 2]>> = LazyLock::new(|| {
+    fn rows<Class>(
+        prefix: &'static str,
+        entries: &'static [Entry<Class>],
+    ) -> impl Iterator<Item = (String, [&'static str; 2])> {
+        entries.iter().map(move |it| (format!("{prefix}{}", it.code), [it.english, it.chinese]))
+    }
+    let own = rows("", catalogue::ENTRIES).chain(rows("", phrases::ENTRIES));
+    own.chain(rows(reason::PREFIX, reasons::ENTRIES)).collect()
+});
+
 /// A phrase in English; its code if this release does not know it.
 #[must_use]
 pub fn english(phrase: &Phrase) -> String {
-    let entry = phrases::ENTRIES.iter().find(|entry| entry.code == phrase.code);
-    entry.map_or_else(|| phrase.code.clone(), |entry| fill(entry.english, &phrase.arguments))
+    let texts = TEXTS.get(&phrase.code);
+    texts.map_or_else(|| phrase.code.clone(), |[text, _]| fill(text, &phrase.arguments))
+}
+
+/// The Chinese text of a code, with its reasons translated too. `words.js` does the same.
+fn in_chinese(code: &str, values: &Values, reasons: &BTreeMap<String, Phrase>) -> Option<String> {
+    let mut values = values.clone();
+    if let Some(name) = values.get_mut("role") {
+        *name = if name == role(true) { "主节点" } else { "从节点" }.to_owned();
+    }
+    for (name, reason) in reasons {
+        let text = in_chinese(&reason.code, &reason.arguments, &reason.reasons);
+        values.extend(text.map(|text| (name.clone(), text)));
+    }
+    Some(fill(TEXTS.get(code)?[1], &values))
 }
 
 /// Puts what a problem means for clients before its text.
@@ -174,14 +201,12 @@ pub fn lead_with(problem: &mut Problem, impact: Phrase) {
 /// A problem in Chinese; in English if this release does not know its code.
 #[must_use]
 pub fn chinese(problem: &Problem) -> String {
-    let Some(entry) = catalogue::ENTRIES.iter().find(|entry| entry.code == problem.code) else {
+    let Some(text) = in_chinese(&problem.code, &problem.arguments, &problem.reasons) else {
         return problem.text.clone();
     };
-    let impact = problem.impact.as_ref().and_then(|impact| {
-        let entry = phrases::ENTRIES.iter().find(|entry| entry.code == impact.code)?;
-        Some(fill(entry.chinese, &impact.arguments))
-    });
-    impact.unwrap_or_default() + &fill_chinese(entry.chinese, problem.arguments.clone())
+    let impact = problem.impact.as_ref();
+    let impact = impact.and_then(|it| in_chinese(&it.code, &it.arguments, &it.reasons));
+    impact.unwrap_or_default() + &text
 }
 
 /// The text of a server's problem without the server's name, for a row that has the name already.

@@ -311,4 +311,37 @@ table! { ();
     UseOneTag {}
         "these keys have their own hash tags, which take precedence over rules: give them the same hash tag"
         "这些键自带哈希标签，优先于放置规则：请使用相同的哈希标签";
+
+    // The states of servers and proxies, and the phases of moves and operations.
+    StateOk {} "ok" "正常";
+    StateUnchecked {} "not checked yet" "尚未查询";
+    StateSilent {} "does not answer" "没有响应";
+    StateRefusing {} "answers with errors" "返回错误";
+    StateTroubled {} "has a problem" "有问题";
+    StateSyncing {} "being synced" "正在同步";
+    StateAwaitsSync {} "waiting to be synced" "等待同步";
+    StateUnsynced {} "not synced" "未同步";
+    StateKept {} "kept with its data" "连同数据被保留";
+    StateDeposed {} "replaced as master" "主节点身份已被取代";
+    StateNoMaster {} "is not a master" "不是主节点";
+    StateNoReplica {} "is not a replica" "不是从节点";
+    StateMisdirected {} "follows another server" "跟随其他服务器";
+    StateCopying {} "copying its master" "正在复制主节点";
+    StateUnlinked {} "no link to its master" "与主节点失去连接";
+    StateUnfed {} "not fed by the leader" "未从领导者获得数据";
+    StateBehind { seconds } "{seconds} s behind" "落后 {seconds} 秒";
+    StateOnline {} "online" "在线";
+    StateDraining {} "draining" "正在排空";
+    StateFailing {} "reaches no master" "连不上任何主节点";
+    StateOutdated {} "has an older topology" "拓扑已过时";
+    StateDisconnected {} "not connected" "未连接";
+    StateStopped {} "stopped" "已停止";
+    PhasePending {} "pending" "等待迁移";
+    PhaseCopying {} "copying" "正在复制";
+    PhaseHandingOver {} "handing over" "正在切换";
+    PhaseQueued {} "queued" "排队中";
+    PhaseRunning {} "running" "进行中";
+    PhaseAtBarrier {} "at the barrier" "处于屏障阶段";
+    PhaseFinishing {} "finishing" "即将完成";
+    PhaseInterrupted {} "interrupted" "已中断";
 }

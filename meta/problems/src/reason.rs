@@ -1,14 +1,16 @@
-//! A reason as a value, and the translation of one that has been stored or sent as text.
+//! A reason as a value, and the code of one that has been stored as text.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::{fmt, io};
 
 use codis_conventions::server_errors::NoAnswer;
 
-use crate::{Problem, Values, catalogue, fill, reasons, role};
+use crate::{Phrase, Problem, Values, catalogue, fill, reasons};
 
 /// The arguments of problems, phrases and reasons that may be the English text of a reason.
-pub const NESTED: [&str; 6] = ["reason", "command", "obstacle", "remedy", "step", "steps"];
+const NESTED: [&str; 6] = ["reason", "command", "obstacle", "remedy", "step", "steps"];
 
 /// Why something has happened or failed: a row of [`reasons`] with its arguments, or a problem.
 /// It is displayed in English.
@@ -82,33 +84,37 @@ impl From<&io::Error> for Reason {
     }
 }
 
-/// The English and the Chinese text of everything that a reason can be. If several of them fit a
+/// What the code of a reason begins with in a phrase, because a problem may have the same name.
+pub(crate) const PREFIX: &str = "reason.";
+
+/// The code and the English text of everything that a reason can be. If several of them fit a
 /// text, the first one is right: it begins with another reason, or has more words of its own.
-#[must_use]
-pub fn templates() -> Vec<(&'static str, &'static str)> {
-    let reasons = reasons::ENTRIES.iter().map(|entry| (entry.english, entry.chinese));
-    let problems = catalogue::ENTRIES.iter().map(|entry| (entry.english, entry.chinese));
+static TEMPLATES: LazyLock<Vec<(String, &str)>> = LazyLock::new(|| {
+    let reasons = reasons::ENTRIES.iter().map(|it| (format!("{PREFIX}{}", it.code), it.english));
+    let problems = catalogue::ENTRIES.iter().map(|entry| (entry.code.to_owned(), entry.english));
     let own_bytes = |text: &str| text.split(['{', '}']).step_by(2).map(str::len).sum::<usize>();
-    let mut all: Vec<_> = reasons.chain(problems).filter(|(it, _)| own_bytes(it) > 0).collect();
-    all.sort_by_cached_key(|(it, _)| Reverse((it.starts_with("{reason}"), own_bytes(it))));
+    let mut all: Vec<_> = reasons.chain(problems).filter(|(_, it)| own_bytes(it) > 0).collect();
+    all.sort_by_cached_key(|(_, it)| Reverse((it.starts_with("{reason}"), own_bytes(it))));
     all
+});
+
+/// The code and the arguments of a reason that the state has as English text. `None` for the words
+/// of another program.
+#[must_use]
+pub fn recognised(text: &str) -> Option<Phrase> {
+    let fits =
+        |(code, english): &'static (String, &str)| Some((code, arguments_of(english, text)?));
+    let (code, arguments) = TEMPLATES.iter().filter(|_| !text.is_empty()).find_map(fits)?;
+    Some(Phrase { code: code.clone(), reasons: reasons_among(&arguments), arguments })
 }
 
-/// Fills in a Chinese text. The reasons among its arguments are translated too.
-pub(crate) fn fill_chinese(chinese: &str, mut arguments: Values) -> String {
-    if let Some(name) = arguments.get_mut("role") {
-        *name = if name == role(true) { "主节点" } else { "从节点" }.to_owned();
-    }
-    for (_, value) in arguments.iter_mut().filter(|(name, _)| NESTED.contains(&name.as_str())) {
-        let fits = |(english, chinese)| Some((chinese, arguments_of(english, value)?));
-        if let Some((chinese, inner)) = templates().into_iter().find_map(fits) {
-            *value = fill_chinese(chinese, inner);
-        }
-    }
-    fill(chinese, &arguments)
+/// The arguments that are reasons themselves.
+pub(crate) fn reasons_among(arguments: &Values) -> BTreeMap<String, Phrase> {
+    let nested = arguments.iter().filter(|(name, _)| NESTED.contains(&name.as_str()));
+    nested.filter_map(|(name, text)| Some((name.clone(), recognised(text)?))).collect()
 }
 
-/// The arguments with which `english` gives `text`, if there are any. `words.js` does the same.
+/// The arguments with which `english` gives `text`, if there are any.
 fn arguments_of(english: &str, text: &str) -> Option<Values> {
     let mut pieces = english.split('{').peekable();
     let beginning = pieces.next()?;

@@ -3,7 +3,7 @@
 //! The state and the API have reasons as English text, which [`crate::Reason`] recognises by these
 //! rows. So if a row's English changes, the reasons that are already stored stay untranslated.
 //!
-//! The arguments in [`crate::NESTED`] may be reasons themselves. Any other argument at the
+//! The arguments in `NESTED` of `reason.rs` may be reasons themselves. Any other argument at the
 //! beginning of a text must be a single word, such as an address.
 
 table! { ();

@@ -98,6 +98,18 @@ impl Spec {
         }
     }
 
+    /// Whether it is accepted only for the sake of older scripts.
+    #[must_use]
+    pub fn has_no_effect(&self) -> bool {
+        use Setting::{
+            MigrationAsyncMaxbulks, MigrationBatchTime, MigrationBigElements, MigrationMethod,
+        };
+        matches!(
+            self.setting,
+            MigrationMethod | MigrationAsyncMaxbulks | MigrationBatchTime | MigrationBigElements
+        )
+    }
+
     /// Whether a value that an operator gives is stored. If the default depends on `compatibility`,
     /// any value is, so that it outlasts a change of that.
     pub(crate) fn stores(&self, data: &pb::State, value: &str) -> bool {

@@ -36,7 +36,7 @@ fn a_codis_flag_is_answered_with_the_current_command() {
 #[test]
 fn help_and_completions_need_no_group() {
     let help = admin(&["group", "promote", "--help"]).done();
-    assert!(help.stdout.contains("Examples:\n  codis-admin group promote --gid 1"), "{help:?}");
+    assert!(help.stdout.contains("Examples:\n  codis-admin group promote --addr"), "{help:?}");
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let script = admin(&["completion", shell]).done();
         assert!(script.stdout.contains("replica-reads"), "{shell}");

@@ -67,7 +67,9 @@ impl List {
     pub(crate) fn broken_by(&self, found: &Self) -> Vec<String> {
         let broken = |(name, kinds): (&String, &BTreeSet<String>)| {
             let Some(now) = found.0.get(name) else { return Some(format!("removed: {name}")) };
-            let lost = kinds.difference(now).find(|kind| *kind != ANY)?;
+            // A required argument may become optional.
+            let is_relaxed = name.ends_with("required arguments") && now.last() <= kinds.first();
+            let lost = kinds.difference(now).find(|kind| *kind != ANY && !is_relaxed)?;
             Some(format!("changed: {name} was {lost:?}, and is {now:?}"))
         };
         self.0.iter().filter_map(broken).collect()

@@ -1653,6 +1653,9 @@ pub struct Setting {
     /// All valid values, if they are a few words.
     #[prost(string, repeated, tag = "7")]
     pub choices: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// It is accepted only for the sake of older scripts.
+    #[prost(bool, tag = "8")]
+    pub has_no_effect: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetSettingsRequest {

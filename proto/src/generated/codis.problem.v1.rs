@@ -38,6 +38,12 @@ pub struct Problem {
     /// by being more specific. Leave such problems out of what people see.
     #[prost(string, tag = "12")]
     pub part_of: ::prost::alloc::string::String,
+    /// Those of `arguments` that are reasons, with their codes. Since release 0.6.
+    #[prost(btree_map = "string, message", tag = "13")]
+    pub reasons: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Phrase,
+    >,
 }
 /// What a problem is about. All fields are empty if that is the whole product.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -66,6 +72,12 @@ pub struct Phrase {
     pub arguments: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
+    >,
+    /// As in Problem.
+    #[prost(btree_map = "string, message", tag = "3")]
+    pub reasons: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Phrase,
     >,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -167,7 +167,7 @@ fn the_operator_sees_hot_keys_big_keys_and_busy_clients() {
         hot.lines().any(written)
             && shown.contains("Hot keys")
             && row("hot:key").is_some()
-            && shown.lines().any(|line| line.starts_with("big:key") && line.contains("KiB"))
+            && shown.lines().any(|line| line.starts_with("big:key") && line.contains(" KB"))
             && shown.lines().any(|line| line.contains("busy") && line.contains("default"))
             && !shown.contains("other:")
     });

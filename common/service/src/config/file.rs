@@ -100,6 +100,30 @@ pub fn parse<C: Configuration + Default>(text: &str, file: &str) -> Result<Loade
     Err(ConfigError::Problems(problems))
 }
 
+/// The cause of a syntax error at `offset`, if that is a character which looks like a space or like
+/// nothing. Text that is copied from a web page often has them.
+#[must_use]
+pub fn odd_space(text: &str, offset: usize) -> Option<String> {
+    let is_odd = |c: char| !c.is_ascii() && c.is_whitespace() || "\u{200b}\u{feff}".contains(c);
+    let line_of = |text: &str, offset| text.bytes().take(offset).filter(|it| *it == b'\n').count();
+    let line = line_of(text, offset);
+    let is_broken = |text: &str| {
+        let (_, errors) = DeTable::parse_recoverable(text);
+        errors.iter().filter_map(|it| it.span()).any(|span| line_of(text, span.start) == line)
+    };
+    let mut found = text.split('\n').nth(line)?.chars().enumerate().filter(|(_, c)| is_odd(*c));
+    let (column, odd) = found.next().filter(|_| is_broken(text))?;
+    let name = match odd {
+        '\u{a0}' | '\u{2007}' | '\u{202f}' => "a non-breaking space",
+        _ if odd.is_whitespace() => "an unusual space",
+        _ => "an invisible character",
+    };
+    let (column, code) = (column + 1, u32::from(odd));
+    let cause =
+        format!("column {column} has {name} (U+{code:04X}): replace it by an ordinary space");
+    (!is_broken(&text.replace(is_odd, " "))).then_some(cause)
+}
+
 /// The text being parsed, and the problems found so far.
 struct Reader<'a> {
     text: &'a str,
@@ -130,7 +154,8 @@ impl Reader<'_> {
             let Some(error) = errors.first() else { return text };
             let start = error.span().map_or(text.len(), |span| span.start).min(text.len());
             let at = text.as_bytes()[..start].iter().filter(|&&byte| byte == b'\n').count();
-            self.problem(at + 1, "", error.message().to_owned());
+            let cause = odd_space(&text, start).unwrap_or_else(|| error.message().to_owned());
+            self.problem(at + 1, "", cause);
             if lines[at].trim().is_empty() || self.problems.len() >= BROKEN_LINES_MAX {
                 return String::new();
             }
@@ -261,5 +286,22 @@ fn written(value: &DeValue<'_>) -> Written {
                 fields.map(|(key, value)| (key.get_ref().to_string(), written(value.get_ref())));
             Written::Table(fields.collect())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_space_that_toml_does_not_accept_is_named() {
+        let cause = |text: &str| odd_space(text, text.len() - 1).unwrap_or_default();
+        assert!(
+            cause("a = 1\nb\u{a0}= 1").starts_with("column 2 has a non-breaking space (U+00A0)")
+        );
+        assert!(cause("b = \u{3000}1").contains("an unusual space"));
+        assert!(cause("\u{200b}b = 1").contains("an invisible character"));
+        assert_eq!(cause("b = \"\u{a0}\""), "", "a value may have one");
+        assert_eq!(cause("b = = 1 # \u{a0}"), "", "it is not the cause");
     }
 }

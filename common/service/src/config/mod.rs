@@ -17,7 +17,7 @@ mod table;
 mod units;
 mod value;
 
-pub use file::{ConfigError, Loaded, Problem, hint, load, parse};
+pub use file::{ConfigError, Loaded, Problem, hint, load, odd_space, parse};
 pub use limits::{AutoOr, Limits, ZeroOr};
 pub use period::{Period, SlowThreshold};
 pub use secret::Secret;

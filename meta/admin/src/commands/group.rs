@@ -70,13 +70,11 @@ pub(crate) enum GroupCommand {
         wait: Wait,
     },
     /// Remove a server from its group; its data is kept
-    #[command(
-        after_help = "Example:\n  codis-admin group del --gid 1 --addr 10.0.1.2:6379 --confirm"
-    )]
+    #[command(after_help = "Example:\n  codis-admin group del --addr 10.0.1.2:6379 --confirm")]
     Del {
-        /// The group's number
+        /// The group's number; by default, the group that has the server
         #[arg(long)]
-        gid: u32,
+        gid: Option<u32>,
         /// The server
         #[arg(long, value_parser = codis_service::address::plain)]
         addr: String,
@@ -116,14 +114,12 @@ pub(crate) enum GroupCommand {
         wait: Wait,
     },
     /// Make a replica the master of its group; no acknowledged write is lost
-    #[command(
-        after_help = "Examples:\n  codis-admin group promote --gid 1 --addr 10.0.1.2:6379\n  \
-                      codis-admin group promote --gid 1 --addr 10.0.1.2:6379 --force"
-    )]
+    #[command(after_help = "Examples:\n  codis-admin group promote --addr 10.0.1.2:6379\n  \
+                      codis-admin group promote --addr 10.0.1.2:6379 --force")]
     Promote {
-        /// The group's number
+        /// The group's number; by default, the group that has the server
         #[arg(long)]
-        gid: u32,
+        gid: Option<u32>,
         /// The replica
         #[arg(long, value_parser = codis_service::address::plain)]
         addr: String,
@@ -199,14 +195,12 @@ pub(crate) enum GroupCommand {
         wait: Wait,
     },
     /// Allow or forbid reads from a server while it is a replica
-    #[command(
-        after_help = "Example:\n  codis-admin group replica-reads --gid 1 --addr 10.0.1.2:6379 \
-                      --enabled true"
-    )]
+    #[command(after_help = "Example:\n  codis-admin group replica-reads --addr 10.0.1.2:6379 \
+                      --enabled true")]
     ReplicaReads {
-        /// The group's number
+        /// The group's number; by default, the group that has the server
         #[arg(long)]
-        gid: u32,
+        gid: Option<u32>,
         /// The server
         #[arg(long, value_parser = codis_service::address::plain)]
         addr: String,
@@ -248,7 +242,8 @@ impl Session {
                 let changed = self.client.call(request, Api::add_server).await?;
                 self.changed(&format!("{addr} is a server of group {gid}"), &changed)
             }
-            GroupCommand::Del { gid: group, addr: address, force, consent, wait } => {
+            GroupCommand::Del { gid, addr: address, force, consent, wait } => {
+                let group = self.group_of(gid, &address).await?;
                 let what = format!("this removes {address} from group {group}");
                 confirm::ask(&what, consent.confirm)?;
                 let change = meta::ServerRemove { group, address };
@@ -262,7 +257,7 @@ impl Session {
                 self.changed(&what, &changed)
             }
             GroupCommand::Promote { gid, addr, force, wait } => {
-                let addr = as_listed(addr);
+                let (gid, addr) = (self.group_of(gid, &addr).await?, as_listed(addr));
                 if force {
                     let groups = self.groups().await?.groups;
                     let group = groups.iter().find(|group| group.gid == gid);
@@ -297,7 +292,8 @@ impl Session {
                 let change = meta::ServerAcknowledge { address, acknowledged: !undo };
                 self.make(Change::ServerAcknowledge(change), wait).await
             }
-            GroupCommand::ReplicaReads { gid: group, addr: address, enabled, wait } => {
+            GroupCommand::ReplicaReads { gid, addr: address, enabled, wait } => {
+                let group = self.group_of(gid, &address).await?;
                 let change = meta::ServerSetReplicaReads { group, address, enabled };
                 self.make(Change::ServerSetReplicaReads(change), wait).await
             }
@@ -323,6 +319,17 @@ impl Session {
 
     pub(super) async fn groups(&mut self) -> Result<api::Groups, Failure> {
         Ok(self.client.call(api::ListGroupsRequest {}, Api::list_groups).await?)
+    }
+
+    /// The group that was given, or else the one that has this server.
+    async fn group_of(&mut self, given: Option<u32>, addr: &str) -> Result<u32, Failure> {
+        if let Some(gid) = given {
+            return Ok(gid);
+        }
+        let (groups, addr) = (self.groups().await?.groups, as_listed(addr.to_owned()));
+        let found = groups.iter().find(|group| group.servers.iter().any(|it| it.addr == addr));
+        let missing = || format!("{addr} is in no group: see `codis-admin group list`");
+        found.map(|group| group.gid).ok_or_else(|| Failure::Said(missing()))
     }
 
     /// Asks for confirmation if the server has data, because the sync deletes it.

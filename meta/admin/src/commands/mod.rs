@@ -93,7 +93,7 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
     let password = password(&cli.group)?;
     let mut session = Session { client: connect(cli.group, &password)?, output, timeout };
     match cli.command {
-        Command::Status { check } => session.status(check).await,
+        Command::Status { check, verbose } => session.status(check, verbose).await,
         Command::Create(create) => session.create(create).await,
         Command::Scale(scale) => session.scale(scale).await,
         Command::Apply(apply) => session.apply(apply).await,
@@ -156,9 +156,10 @@ fn password(group: &Group) -> Result<String, Failure> {
 }
 
 impl Session {
-    async fn status(&mut self, check: bool) -> Result<(), Failure> {
+    async fn status(&mut self, check: bool, is_verbose: bool) -> Result<(), Failure> {
         let status = self.client.call(api::GetStatusRequest::default(), Api::get_status).await?;
-        self.output.answer("codis.admin.v1.Status", &status, || output::status(&status))?;
+        self.output
+            .answer("codis.admin.v1.Status", &status, || output::status(&status, is_verbose))?;
         let severe = status.severe_warnings as usize;
         if !check || severe == 0 {
             return Ok(());

@@ -1,6 +1,7 @@
 //! Prints replies, for people or for scripts.
 //!
-//! `tables` prints the state as tables, `moves` the moves of slots, and `cross_slot` the requests
+//! `status` prints that command, `tables` the state as tables,
+//! `moves` the moves of slots, and `cross_slot` the requests
 //! whose keys must be together. `words` describes changes as sentences. `progress` shows the
 //! progress of a sync, `waiting` that of moves, and `import` that of an import. `backups` and
 //! `losses` show those. JSON is generated from the messages themselves, with the field names of the
@@ -8,6 +9,7 @@
 
 pub(crate) mod backups;
 mod cross_slot;
+mod folding;
 mod import;
 mod losses;
 mod memory;
@@ -18,6 +20,7 @@ pub(crate) mod restore;
 mod risks;
 pub(crate) mod shape;
 pub(crate) mod standby;
+mod status;
 mod tables;
 mod users;
 mod waiting;
@@ -31,6 +34,7 @@ use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 
 pub(crate) use cross_slot::{parted, suggestions};
+pub(crate) use folding::folded;
 pub(crate) use import::{ImportBar, comparison};
 pub(crate) use losses::losses;
 pub(crate) use memory::memory;
@@ -38,9 +42,10 @@ pub(crate) use moves::{moves, plan, unsafe_move};
 pub(crate) use operations::operations;
 pub(crate) use progress::SyncBar;
 pub(crate) use risks::risks;
+pub(crate) use status::status;
 pub(crate) use tables::{
     big_keys, groups, hot_keys, members, placement, proxies, sentinels, server_settings, settings,
-    slots, status,
+    slots,
 };
 pub(crate) use users::users;
 pub(crate) use waiting::{MoveBar, Progress, QUIET};

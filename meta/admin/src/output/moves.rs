@@ -4,11 +4,11 @@ use super::tables::{bytes, table};
 use api::rebalance_request::By;
 use codis_conventions::text::count;
 pub(super) use codis_conventions::text::time;
+use codis_member::states;
 use codis_problems::{Code, Problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_state::ranges;
-use meta::slot_action::Phase;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(super) struct Alike {
     pub(super) slots: Vec<u32>,
     pub(super) from: u32,
     pub(super) to: u32,
-    pub(super) phase: &'static str,
+    pub(super) phase: String,
     pub(super) failure: String,
 }
 
@@ -31,7 +31,7 @@ pub(super) fn alike<'a>(
     for (slot, from, action) in slots {
         let (to, phase, failure) = (action.target, phase(action), action.failure.clone());
         let same = |it: &&mut Alike| {
-            (it.from, it.to, it.phase, &it.failure) == (from, to, phase, &failure)
+            (it.from, it.to, &it.phase, &it.failure) == (from, to, &phase, &failure)
         };
         match found.iter_mut().find(same) {
             Some(alike) => alike.slots.push(slot),
@@ -42,13 +42,8 @@ pub(super) fn alike<'a>(
     found
 }
 
-fn phase(action: &meta::SlotAction) -> &'static str {
-    match &action.phase {
-        Some(Phase::Preparing(_)) => "preparing",
-        Some(Phase::Copying(_)) => "copying",
-        Some(Phase::Migrating(_)) => "migrating",
-        Some(Phase::Pending(_)) | None => "pending",
-    }
+fn phase(action: &meta::SlotAction) -> String {
+    codis_problems::english(&states::phases_of_moves()[states::phase_of_move(action)])
 }
 
 /// The queue, and the progress of the groups that slots are leaving.
@@ -109,7 +104,7 @@ fn queue(moves: &[api::Move]) -> String {
             ranges(slots),
             format!("group {from}"),
             format!("group {to}"),
-            phase.to_owned(),
+            phase,
             failure,
         ]);
     }
@@ -225,6 +220,7 @@ fn shares<const N: usize>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use meta::slot_action::Phase;
 
     fn action(target: u32, failure: &str) -> meta::SlotAction {
         let phase = Some(Phase::Pending(meta::slot_action::Pending {}));

@@ -23,7 +23,8 @@ fn lines(listed: &api::Operations, with_obstacles: bool) -> Option<String> {
         let details = Vec::from_iter(id.into_iter().chain(operation.progress.iter().map(english)));
         let details =
             if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
-        lines.push(format!("{}: {}{details}", operation.phase.replace('-', " "), operation.text));
+        let phase = english(&codis_member::states::phase_of_operation(operation));
+        lines.push(format!("{phase}: {}{details}", operation.text));
         lines.extend(operation.awaits.iter().map(|it| format!("  waits for {}", english(it))));
         let obstacles = operation.obstacles.iter().take(OBSTACLES_MAX).filter(|_| with_obstacles);
         lines.extend(obstacles.map(|it| format!("  {}", super::problem(it))));

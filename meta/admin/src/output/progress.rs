@@ -3,7 +3,7 @@
 use super::{Output, progress_bar};
 use crate::Failure;
 use codis_proto::admin::v1 as api;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use std::time::Duration;
 
 /// A progress bar on a terminal, else lines of text.
@@ -29,10 +29,14 @@ impl<'a> SyncBar<'a> {
         }
         let text = words(&self.addr, step);
         if step.total_bytes > 0 {
-            let style = ProgressStyle::with_template(
-                "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec}, {eta} left",
-            );
-            self.bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+            let sizes = |state: &ProgressState, out: &mut dyn std::fmt::Write| {
+                let sizes = [state.pos(), state.len().unwrap_or(0), state.per_sec() as u64];
+                let [done, all, rate] = sizes.map(super::tables::bytes);
+                let _ = write!(out, "{done}/{all} {rate}/s");
+            };
+            let style = ProgressStyle::with_template("{msg} [{bar:30}] {sizes}, {eta} left");
+            let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
+            self.bar.set_style(style.with_key("sizes", sizes));
             self.bar.set_length(step.total_bytes);
             self.bar.set_position(step.total_bytes.saturating_sub(step.left_bytes));
         }

@@ -41,6 +41,10 @@ pub(crate) fn spares(spares: &[api::Spare]) -> String {
     if spares.is_empty() {
         return "there is no spare: see `codis-admin spare add --help`".to_owned();
     }
+    pool(spares).to_string()
+}
+
+pub(super) fn pool(spares: &[api::Spare]) -> comfy_table::Table {
     let mut table = table(["spare", "zone", "state", "memory", "version"]);
     for spare in spares {
         let state = spare.state.as_ref().map(codis_problems::english).unwrap_or_default();
@@ -48,5 +52,5 @@ pub(crate) fn spares(spares: &[api::Spare]) -> String {
             if spare.memory_bytes == 0 { "-".to_owned() } else { bytes(spare.memory_bytes) };
         table.add_row([&spare.addr, &spare.datacenter, &state, &memory, &spare.version]);
     }
-    table.to_string()
+    table
 }

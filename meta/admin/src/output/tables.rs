@@ -4,14 +4,14 @@ use super::moves::{Alike, alike};
 pub(super) use codis_conventions::text::bytes;
 use codis_member::clock::time_text;
 use codis_member::load;
+use codis_member::states::{self, Tone};
+use codis_problems::{Phrase, english};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::{BigKey, HotKey, KeyWriter};
 use codis_proto::meta::v1 as meta;
-use codis_state::compatibility::Compatibility;
 use codis_state::ranges;
 use comfy_table::presets::UTF8_BORDERS_ONLY;
 use comfy_table::{Cell, Color, ContentArrangement, Table};
-use indicatif::BinaryBytes;
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 
@@ -27,65 +27,14 @@ pub(super) fn table<const N: usize>(header: [&str; N]) -> Table {
 }
 
 /// A cell that is red if something is wrong.
-fn judged(text: impl ToString, good: bool) -> Cell {
+pub(super) fn judged(text: impl ToString, good: bool) -> Cell {
     let cell = Cell::new(text);
     if good { cell } else { cell.fg(Color::Red) }
 }
 
-/// The complete status, part by part.
-pub(crate) fn status(status: &api::Status) -> String {
-    let version = status.upgrade.as_ref().map_or_else(String::new, |upgrade| {
-        let (number, kept) = (upgrade.cluster_version, Compatibility::of_status(status));
-        match kept == Compatibility::of_version(number) {
-            true => format!(", cluster version {number}"),
-            false => format!(", cluster version {number}, compatibility {}", kept.release()),
-        }
-    });
-    let mut parts = vec![format!(
-        "product {}, epoch {}, servers fenced at epoch {}{version}",
-        status.product, status.epoch, status.fence_epoch
-    )];
-    if let Some(found) = &status.members {
-        parts.push(members(found));
-    }
-    if let Some(found) = &status.groups {
-        // The warnings report promotions, and say what to do.
-        parts.push(servers(&found.groups, ""));
-    }
-    parts.extend((!status.spares.is_empty()).then(|| super::shape::spares(&status.spares)));
-    if let Some(found) = &status.slots {
-        parts.push(slots(&found.slots));
-    }
-    if let Some(found) = &status.proxies {
-        parts.push(proxies(found, Some(status.epoch)));
-    }
-    if !status.sentinels.is_empty() {
-        parts.push(format!("sentinels: {}", status.sentinels.join(", ")));
-    }
-    parts.extend(status.backups.iter().flat_map(super::backups::status));
-    parts.extend(status.standby.iter().flat_map(super::standby::lines));
-    parts.extend(status.operations.as_ref().and_then(super::operations::in_status));
-    parts.extend(status.survival.as_ref().map(|survival| survival.text.clone()));
-    for problem in super::problems(status) {
-        let word = if problem.is_severe { "warning" } else { "note" };
-        parts.push(format!("{word}: {}", problem.text));
-        parts.extend(problem.details.iter().map(|detail| format!("  {detail}")));
-    }
-    if status.upgrade.is_none() && runs_several_releases(status) {
-        let note = "note: an upgrade is half done: the leader runs an older release than other \
-                    members or proxies";
-        parts.push(note.to_owned());
-    }
-    parts.join("\n")
-}
-
-/// For a leader before cluster version 3, which does not report upgrades.
-fn runs_several_releases(status: &api::Status) -> bool {
-    let members = status.members.iter().flat_map(|all| &all.members).map(|one| &one.version);
-    let proxies = status.proxies.iter().flat_map(|all| &all.proxies);
-    let proxies = proxies.filter_map(|one| Some(&one.model.as_ref()?.version));
-    let mut versions = members.chain(proxies).filter(|version| !version.is_empty());
-    versions.next().is_some_and(|first| versions.any(|other| other != first))
+/// A state in the colour of its tone.
+pub(super) fn toned((tone, state): (Tone, Phrase)) -> Cell {
+    judged(english(&state), tone != Tone::Bad)
 }
 
 /// How many characters of a key are shown.
@@ -124,7 +73,7 @@ pub(crate) fn big_keys(keys: &[BigKey]) -> String {
         table.add_row([
             load::shown(&big.key, KEY_CHARS_MAX),
             big.database.to_string(),
-            BinaryBytes(big.bytes).to_string(),
+            bytes(big.bytes),
             big.server.clone(),
         ]);
     }
@@ -135,12 +84,6 @@ pub(crate) fn big_keys(keys: &[BigKey]) -> String {
 pub(crate) fn members(members: &api::Members) -> String {
     let mut table = table(["member", "address", "role", "log", "version", "state"]);
     for member in &members.members {
-        let heard = member.active || member.id == members.leader;
-        let state = match (member.fault.as_str(), heard) {
-            ("", true) => "ok".to_owned(),
-            ("", false) => "does not answer".to_owned(),
-            (fault, _) => fault.to_owned(),
-        };
         let lag = members.commit_index.saturating_sub(member.matched);
         let log = if lag == 0 { format!("{}", member.matched) } else { format!("{lag} behind") };
         table.add_row([
@@ -149,7 +92,7 @@ pub(crate) fn members(members: &api::Members) -> String {
             Cell::new(&member.role),
             Cell::new(log),
             Cell::new(&member.version),
-            judged(state, heard && member.fault.is_empty()),
+            member_state(members, member),
         ]);
     }
     let led = match members.leader {
@@ -159,30 +102,27 @@ pub(crate) fn members(members: &api::Members) -> String {
     format!("{led}, entry {} is committed\n{table}", members.commit_index)
 }
 
-const SYNC: &str = ": sync it";
-
-/// The groups with their servers. `advice` is for those that do not follow their master.
-fn servers(groups: &[api::Group], advice: &str) -> String {
-    if groups.is_empty() {
-        return "there is no group yet: see `codis-admin create --help`".to_owned();
+pub(super) fn member_state(members: &api::Members, member: &api::Member) -> Cell {
+    match (member.fault.as_str(), member.active || member.id == members.leader) {
+        ("", true) => judged("ok", true),
+        ("", false) => judged("does not answer", false),
+        (fault, _) => judged(fault, false),
     }
+}
+
+pub(super) const NO_GROUP: &str = "there is no group yet: see `codis-admin create --help`";
+
+/// The groups with their servers.
+pub(super) fn servers(groups: &[api::Group]) -> Table {
     let mut table =
         table(["group", "slots", "server", "role", "state", "memory", "keys", "version"]);
     for group in groups {
         if group.servers.is_empty() {
             table.add_row([group.gid.to_string(), group.slots.to_string(), "(none)".to_owned()]);
         }
-        let master = group.servers.first().map(|master| master.addr.as_str());
-        let facts = group.servers.first().and_then(|master| master.facts.as_ref());
-        // Without its master, a replica may have the only copy of the data.
-        let advice = if facts.is_some_and(codis_reconcile::is_serving) { advice } else { "" };
         for (place, server) in group.servers.iter().enumerate() {
             let first = |text: u32| if place == 0 { text.to_string() } else { String::new() };
             let facts = server.facts.clone().unwrap_or_default();
-            let (state, good) = match group.is_of_standby {
-                true => copy_state(server),
-                false => server_state(server, master.filter(|_| place > 0), advice),
-            };
             let if_seen = |text| if facts.role.is_empty() { "?".to_owned() } else { text };
             let mut name = server.addr.clone();
             if !server.datacenter.is_empty() {
@@ -193,20 +133,24 @@ fn servers(groups: &[api::Group], advice: &str) -> String {
                 Cell::new(first(group.slots)),
                 Cell::new(name),
                 Cell::new(if place == 0 { "master" } else { "replica" }),
-                judged(state, good),
+                toned(states::of_server(group, place)),
                 Cell::new(if_seen(bytes(facts.used_memory_bytes))),
                 Cell::new(if_seen(facts.keys.to_string())),
                 Cell::new(&facts.version),
             ]);
         }
     }
-    table.to_string()
+    table
 }
 
-/// The groups with their servers, followed by the latest promotions.
+/// The groups with their servers, followed by what is wrong with these, and the latest promotions.
 pub(crate) fn groups(groups: &[api::Group]) -> String {
-    let mut text = servers(groups, SYNC);
+    let mut text =
+        if groups.is_empty() { NO_GROUP.to_owned() } else { servers(groups).to_string() };
     for group in groups {
+        for detail in group.servers.iter().filter_map(detail) {
+            text.push_str(&format!("\n{detail}"));
+        }
         if group.write_acks > 0 {
             let (group, acks) = (group.gid, group.write_acks);
             text.push_str(&format!("\ngroup {group}: write_acks is {acks}"));
@@ -227,63 +171,12 @@ pub(crate) fn groups(groups: &[api::Group]) -> String {
     text
 }
 
-/// The state of a standby's server, and whether it is as expected.
-fn copy_state(server: &api::Server) -> (String, bool) {
-    match &server.facts {
-        Some(facts)
-            if facts.error.is_empty() && !facts.sync_in_progress && !facts.master_link_up =>
-        {
-            ("not fed by the leader".to_owned(), false)
-        }
-        facts => {
-            let facts = facts.clone().map(|facts| api::ServerFacts { lag_ms: 0, ..facts });
-            let leader = facts.as_ref().map(|facts| facts.master_addr.clone()).unwrap_or_default();
-            server_state(&api::Server { facts, ..Default::default() }, Some(&leader), "")
-        }
-    }
-}
-
-/// The state of a server, and whether it is as expected. `master` is the server that it should
-/// follow, and `advice` says how.
-fn server_state(server: &api::Server, master: Option<&str>, advice: &str) -> (String, bool) {
-    if let Some(sync) = &server.sync {
-        return (
-            if sync.running { "being synced" } else { "waiting to be synced" }.to_owned(),
-            true,
-        );
-    }
-    if !server.sync_failure.is_empty() {
-        // No sync of a kept server has failed. Its text says that it is kept, and why.
-        let is_kept = server.deposed.as_ref().is_some_and(|deposed| deposed.kept);
-        let lead = if is_kept { "" } else { "not synced: " };
-        return (format!("{lead}{}", server.sync_failure), false);
-    }
-    if server.deposed.is_some() {
-        return ("will become a replica when it answers".to_owned(), false);
-    }
-    let is_master = master.is_none();
-    match &server.facts {
-        None => ("not checked yet".to_owned(), true),
-        Some(facts) if !facts.error.is_empty() => (facts.error.clone(), false),
-        Some(facts) if is_master && facts.role == "master" => match facts.trouble.as_str() {
-            "" => ("ok".to_owned(), true),
-            trouble => (trouble.to_owned(), false),
-        },
-        Some(facts) if is_master => (format!("is a replica of {}", facts.master_addr), false),
-        Some(facts) if facts.role == "master" => (format!("is not a replica{advice}"), false),
-        Some(facts)
-            if master.is_some_and(|master| !facts.master_addr.eq_ignore_ascii_case(master)) =>
-        {
-            (format!("follows {}{advice}", facts.master_addr), false)
-        }
-        Some(facts) if facts.master_link_up => match facts.trouble.as_str() {
-            "" if facts.lag_ms < 1000 => ("ok".to_owned(), true),
-            "" => (format!("{} s behind", facts.lag_ms / 1000), true),
-            trouble => (trouble.to_owned(), false),
-        },
-        Some(facts) if facts.sync_in_progress => ("copying its master's data".to_owned(), true),
-        Some(facts) => (format!("no connection to {}", facts.master_addr), false),
-    }
+/// Why a server is not as it should be. A leader of release 0.2 sends only texts.
+fn detail(server: &api::Server) -> Option<String> {
+    let facts = server.facts.iter().flat_map(|facts| [&facts.error, &facts.trouble]);
+    let text = [&server.sync_failure].into_iter().chain(facts).find(|text| !text.is_empty());
+    let text = text.map(|text| format!("{}: {text}", server.addr));
+    server.problem.as_ref().map(super::problem).or(text)
 }
 
 /// The slots of each group.
@@ -362,10 +255,17 @@ pub(crate) fn sentinels(sentinels: &[api::Sentinel]) -> String {
     table.to_string()
 }
 
+pub(super) const NO_PROXY: &str = "there is no proxy yet: start one with --meta";
+
+/// A figure of a proxy, which is outdated if that is not connected.
+pub(super) fn present(proxy: &api::Proxy, figure: u64) -> Cell {
+    if proxy.connected { Cell::new(figure) } else { Cell::new("-") }
+}
+
 /// The proxies. With the group's `epoch`, also marks those that are behind.
 pub(crate) fn proxies(proxies: &api::Proxies, epoch: Option<u64>) -> String {
     if proxies.proxies.is_empty() && proxies.leaving.is_empty() {
-        return "there is no proxy yet: start one with --meta".to_owned();
+        return NO_PROXY.to_owned();
     }
     let header =
         ["proxy", "address", "admin", "state", "epoch", "ops/s", "sessions", "token", "version"];
@@ -373,24 +273,14 @@ pub(crate) fn proxies(proxies: &api::Proxies, epoch: Option<u64>) -> String {
     for proxy in &proxies.proxies {
         let model = proxy.model.clone().unwrap_or_default();
         let stats = proxy.stats.clone().unwrap_or_default();
-        let (state, good) = match model.presence() {
-            meta::Presence::Online if stats.draining => ("draining", true),
-            meta::Presence::Online if stats.failing => ("reaches no master", false),
-            meta::Presence::Online if proxy.connected => ("online", true),
-            meta::Presence::Online => ("reconnecting", true),
-            meta::Presence::Lost => ("lost", false),
-            meta::Presence::Stopped => ("stopped", true),
-        };
-        let present = |rate: u64| if proxy.connected { Cell::new(rate) } else { Cell::new("-") };
-        let behind = epoch.is_some_and(|epoch| model.acked_epoch < epoch);
         table.add_row([
             Cell::new(model.id),
             Cell::new(model.proxy_addr),
             Cell::new(model.admin_addr),
-            judged(state, good),
-            judged(model.acked_epoch, !behind),
-            present(stats.ops_per_second),
-            present(stats.sessions_alive),
+            toned(states::of_proxy(proxy, epoch)),
+            Cell::new(model.acked_epoch),
+            present(proxy, stats.ops_per_second),
+            present(proxy, stats.sessions_alive),
             Cell::new(model.token),
             Cell::new(model.version),
         ]);
@@ -427,30 +317,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_told_to_sync_a_server_while_its_master_is_down() {
-        let server = |addr: &str, error: &str| {
-            let (role, error) = ("master".into(), error.into());
-            let facts = Some(api::ServerFacts { role, error, ..Default::default() });
-            api::Server { addr: addr.into(), facts, ..Default::default() }
-        };
-        let shown = |error| {
-            let group = vec![server("a:1", error), server("b:1", "")];
-            servers(&[api::Group { gid: 1, servers: group, ..Default::default() }], SYNC)
-        };
-        assert!(shown("").contains("is not a replica: sync it"));
-        assert!(!shown("no answer").contains("sync it"));
-    }
-
-    #[test]
-    fn a_server_is_called_not_synced_once() {
-        for (kept, why, expected) in [
-            (true, "it is not synced: it has 3 writes", "it is not synced: it has 3 writes"),
-            (false, "no room", "not synced: no room"),
-        ] {
-            let deposed = Some(meta::Deposed { kept, ..Default::default() });
-            let server = api::Server { deposed, sync_failure: why.into(), ..Default::default() };
-            assert_eq!(server_state(&server, Some("a:1"), SYNC), (expected.to_owned(), false));
-        }
+    fn the_reason_for_the_state_of_a_server_follows_the_table() {
+        let facts = Some(api::ServerFacts::default());
+        let (addr, sync_failure) = ("a:1".into(), "no room".into());
+        let servers = vec![api::Server { addr, facts, sync_failure, ..Default::default() }];
+        let shown = groups(&[api::Group { servers, ..Default::default() }]);
+        assert!(shown.contains("not synced") && shown.ends_with("\na:1: no room"), "{shown}");
     }
 
     #[test]
@@ -477,46 +349,6 @@ mod tests {
         let writers = [writer("10.0.2.7", "cart", 1890), writer("10.0.2.8", "", 410)];
         assert_eq!(written_by(&writers), "10.0.2.7 (cart) 1890/s, 10.0.2.8 410/s");
         assert_eq!(written_by(&[]), "");
-    }
-
-    #[test]
-    fn a_replica_without_its_link_is_named_with_its_master() {
-        let facts = api::ServerFacts {
-            role: "slave".into(),
-            master_addr: "10.0.0.1:6379".into(),
-            ..Default::default()
-        };
-        let server = api::Server { facts: Some(facts), ..Default::default() };
-        let expected = ("no connection to 10.0.0.1:6379".to_owned(), false);
-        assert_eq!(server_state(&server, Some("10.0.0.1:6379"), SYNC), expected);
-        let expected = ("follows 10.0.0.1:6379: sync it".to_owned(), false);
-        assert_eq!(server_state(&server, Some("10.0.0.2:6379"), SYNC), expected);
-        let deposed = Some(meta::Deposed::default());
-        let expected = ("will become a replica when it answers".to_owned(), false);
-        assert_eq!(server_state(&api::Server { deposed, ..server }, Some("a:1"), SYNC), expected);
-    }
-
-    #[test]
-    fn a_server_that_answers_but_has_a_problem_is_shown_with_it() {
-        let facts = |role: &str, trouble: &str, lag_ms| api::ServerFacts {
-            role: role.into(),
-            trouble: trouble.into(),
-            master_addr: if role == "slave" { "a:1".into() } else { String::new() },
-            master_link_up: role == "slave",
-            lag_ms,
-            ..Default::default()
-        };
-        for (facts, is_master, expected, good) in [
-            (facts("master", "", 0), true, "ok", true),
-            (facts("master", "loads its data", 0), true, "loads its data", false),
-            (facts("slave", "", 900), false, "ok", true),
-            (facts("slave", "", 3_100), false, "3 s behind", true),
-            (facts("slave", "is 13 s behind", 13_000), false, "is 13 s behind", false),
-        ] {
-            let server = api::Server { facts: Some(facts), ..Default::default() };
-            let master = (!is_master).then_some("a:1");
-            assert_eq!(server_state(&server, master, SYNC), (expected.to_owned(), good));
-        }
     }
 
     #[test]

@@ -3,7 +3,6 @@
 use super::tables::table;
 use codis_member::users::limits_text;
 use codis_proto::admin::v1 as api;
-use indicatif::BinaryBytes;
 
 fn rules(user: &api::User) -> String {
     let files = user.configured_at.join(", ");
@@ -35,7 +34,7 @@ pub(crate) fn users(users: &api::Users) -> String {
             if user.rules.is_empty() { "-".to_owned() } else { user.passwords.to_string() },
             limits_text(user.limits),
             usage.requests_per_second.to_string(),
-            BinaryBytes(usage.bytes_per_second).to_string(),
+            super::tables::bytes(usage.bytes_per_second),
             usage.connections.to_string(),
             format!("{:.1} s", usage.held_us as f64 / 1e6),
             usage.refusals.to_string(),

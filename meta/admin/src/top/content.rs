@@ -1,13 +1,15 @@
 //! What `codis-admin top` shows: a few lines about the whole product, and lists.
 
+use codis_conventions::text::bytes;
 use codis_member::load::{self, Meter, Rates};
+use codis_member::states;
 use codis_member::users::usage;
+use codis_problems::Phrase;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::{BusyClient, UserUsage};
-use codis_proto::meta::v1::Presence;
 use codis_service::latency::percentile_us;
 use codis_state::users::DEFAULT;
-use indicatif::{BinaryBytes, FormattedDuration};
+use indicatif::FormattedDuration;
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -39,6 +41,15 @@ fn cell(text: impl ToString, tone: Tone) -> Cell {
 
 fn plain(text: impl ToString) -> Cell {
     cell(text, Tone::Plain)
+}
+
+fn state((tone, state): (states::Tone, Phrase)) -> Cell {
+    let tone = match tone {
+        states::Tone::Good => Tone::Good,
+        states::Tone::Warn => Tone::Warning,
+        states::Tone::Bad => Tone::Bad,
+    };
+    cell(codis_problems::english(&state), tone)
 }
 
 /// A list with its title and the names of its columns.
@@ -124,7 +135,7 @@ fn load_of_all(rates: &Rates, proxies: &[api::Proxy], groups: &[api::Group]) -> 
         milliseconds(&rates.latencies, 99.0),
         count(clients),
         count(masters().map(|facts| facts.keys).sum()),
-        BinaryBytes(masters().map(|facts| facts.used_memory_bytes).sum()),
+        bytes(masters().map(|facts| facts.used_memory_bytes).sum()),
     )
 }
 
@@ -142,7 +153,7 @@ fn moves(moves: Option<&api::Moves>) -> List {
             plain(&source.addr),
             plain(count(left)),
             plain(count(source.keys_a_second)),
-            plain(BinaryBytes(source.bytes_a_second)),
+            plain(bytes(source.bytes_a_second)),
             plain(ends),
             doing,
         ]
@@ -164,18 +175,16 @@ fn groups_list(groups: &[api::Group], proxies: &[api::Proxy]) -> List {
     };
     let row = |group: &api::Group| {
         let facts = master(group).unwrap_or_else(|| nothing.clone());
-        let state = match (&*facts.error, &*facts.trouble) {
-            _ if group.servers.is_empty() => cell("no servers", Tone::Warning),
-            ("", "") => cell("good", Tone::Good),
-            ("", trouble) => cell(trouble, Tone::Warning),
-            _ => cell("down", Tone::Bad),
+        let state = match group.servers.is_empty() {
+            true => cell("no servers", Tone::Warning),
+            false => state(states::of_server(group, 0)),
         };
         let memory = match (facts.used_memory_bytes, facts.max_memory_bytes) {
             _ if facts.role.is_empty() => plain("-"),
-            (used, 0) => plain(BinaryBytes(used)),
+            (used, 0) => plain(bytes(used)),
             (used, max) => {
                 let tone = if used / 10 >= max / 11 { Tone::Warning } else { Tone::Plain };
-                cell(format!("{} of {}", BinaryBytes(used), BinaryBytes(max)), tone)
+                cell(format!("{} of {}", bytes(used), bytes(max)), tone)
             }
         };
         vec![
@@ -223,13 +232,7 @@ fn proxies_list(proxies: &[api::Proxy], meter: &Meter) -> List {
         let (model, stats) =
             (proxy.model.clone().unwrap_or_default(), proxy.stats.clone().unwrap_or_default());
         let busiest = rates.shards.iter().map(|(_, core)| core * 100.0).fold(0.0, f64::max);
-        let state = match (proxy.connected, stats.draining) {
-            _ if model.presence() == Presence::Stopped => plain("stopped"),
-            (true, false) if stats.failing => cell("failing", Tone::Bad),
-            (true, false) => cell("serving", Tone::Good),
-            (true, true) => cell("draining", Tone::Warning),
-            (false, _) => cell("not connected", Tone::Bad),
-        };
+        let state = state(states::of_proxy(proxy, None));
         let tone = if busiest > 90.0 { Tone::Warning } else { Tone::Plain };
         let present = |cell: Cell| if proxy.connected { cell } else { plain("-") };
         vec![
@@ -240,7 +243,7 @@ fn proxies_list(proxies: &[api::Proxy], meter: &Meter) -> List {
             present(plain(milliseconds(&rates.latencies, 99.0))),
             present(plain(count(stats.sessions_alive))),
             present(cell(format!("{busiest:.0} %"), tone)),
-            present(plain(BinaryBytes(stats.resident_bytes))),
+            present(plain(bytes(stats.resident_bytes))),
             plain(&model.version),
             state,
         ]
@@ -289,7 +292,7 @@ fn big_keys(proxies: &[api::Proxy]) -> List {
     let all = load::present(proxies).flat_map(|(stats, _)| &stats.big_keys);
     let row = |big: codis_proto::link::v1::BigKey| {
         let key = load::shown(&big.key, KEY_CHARS_MAX);
-        vec![plain(key), plain(big.database), plain(BinaryBytes(big.bytes)), plain(big.server)]
+        vec![plain(key), plain(big.database), plain(bytes(big.bytes)), plain(big.server)]
     };
     List {
         title: "Big keys",
@@ -307,7 +310,7 @@ fn clients(proxies: &[api::Proxy]) -> List {
             plain(&client.name),
             plain(&client.user),
             plain(count(client.ops_per_s)),
-            plain(BinaryBytes(client.bytes_per_s)),
+            plain(bytes(client.bytes_per_s)),
             plain(proxy),
         ]
     };
@@ -331,7 +334,7 @@ fn users(proxies: &[api::Proxy]) -> List {
         vec![
             plain(name),
             plain(count(usage.requests_per_second)),
-            plain(BinaryBytes(usage.bytes_per_second)),
+            plain(bytes(usage.bytes_per_second)),
             plain(count(usage.connections)),
             cell(format!("{held:.1}"), if held > 0.0 { Tone::Warning } else { Tone::Plain }),
             plain(count(usage.refusals)),

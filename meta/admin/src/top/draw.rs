@@ -1,6 +1,7 @@
 //! Draws the content of `codis-admin top`.
 
 use super::content::{Cell, Content, List, Tone};
+use crate::output::folded;
 use ratatui::Frame;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
@@ -150,31 +151,6 @@ fn head(content: &Content, width: u16) -> Vec<Line<'_>> {
     }
     lines.push(Line::default());
     lines
-}
-
-/// Splits text into lines of at most `width` columns, at `gap` where possible.
-fn folded(text: &str, width: u16, gap: &str) -> impl Iterator<Item = String> + use<> {
-    let columns = |text: &str| Span::from(text).width();
-    let (width, mut lines) = (usize::from(width.max(2)), Vec::<String>::new());
-    for paragraph in text.lines() {
-        let mut line = String::new();
-        for word in paragraph.split_inclusive(gap) {
-            let needed = columns(word.trim_end());
-            if columns(&line) + needed > width && needed <= width {
-                lines.push(std::mem::take(&mut line));
-            }
-            for letter in word.chars() {
-                if letter != ' '
-                    && columns(&line) + columns(letter.encode_utf8(&mut [0; 4])) > width
-                {
-                    lines.push(std::mem::take(&mut line));
-                }
-                line.push(letter);
-            }
-        }
-        lines.push(line);
-    }
-    lines.into_iter().map(|line| line.trim_end().to_owned())
 }
 
 /// The columns of a list that fit into `width`, each with its position and its width.
@@ -329,7 +305,7 @@ mod tests {
             "12.0 ms",
             "2000",
             "80 %",
-            "120.00 MiB",
+            "120.0 MB",
             "0.1.0",
             "not connected",
         ];

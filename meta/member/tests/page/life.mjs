@@ -118,7 +118,7 @@ async function addProxy({ page, proxy }) {
   await go(page, 'Proxies');
   await press(page, 'Add a proxy…');
   await submit(page, 'Add a proxy', { 'Admin address': proxy.address }, 'Add');
-  await page.locator('tr', { hasText: proxy.clients }).getByText('✓ serving').waitFor();
+  await page.locator('tr', { hasText: proxy.clients }).getByText('✓ online').waitFor();
   await send(proxy.clients, ...KEYS.map((key) => `SET ${key} value`));
   assert.ok(await hasKeys(proxy));
   await go(page, 'Overview');

@@ -260,14 +260,14 @@ async function translate(browser, [member]) {
   await page.evaluate(() => { location.hash = '#/history'; });
   await page.getByText(`槽位 7–7 已分配到组 ${gid}`).waitFor();
 
-  const reason = 'no progress for 5s: a:1 does not answer (connection refused)';
-  const stored = { code: 'PlacementPending', text: reason, arguments: { reason } };
+  const reasons = { reason: { code: 'reason.Timeout', arguments: { time: '5s' } } };
+  const stored = { code: 'PlacementPending', text: 'late', arguments: { reason: 'late' }, reasons };
   const old = { epoch: 1, severe: ['<b>from 91a07b94</b>'], notes: ['a note'] };
   const newer = { ...old, problems: [{ code: 'New', remedy: 99, text: '<b>from later</b>' }] };
   for (const [live, text] of [
     [old, old.severe[0]],
     [newer, newer.problems[0].text],
-    [{ ...old, problems: [stored] }, '5s 内没有进展：a:1 没有响应（连接被拒绝）'],
+    [{ ...old, problems: [stored] }, '5s 内'],
   ]) {
     const body = `event: full\ndata: ${JSON.stringify(live)}\n\n`;
     await page.route('**/api/live', (route) => route.fulfill({ body }));

@@ -72,7 +72,7 @@ await step('a group and the proxy are added on the page, and a key is read', asy
   await press(page, 'Add a proxy…');
   await dialog(page, 'Add a proxy').getByLabel('Admin address').fill(proxyAdmin);
   await press(dialog(page, 'Add a proxy'), 'Add');
-  await page.locator('tr', { hasText: proxy }).getByText('✓ serving').waitFor();
+  await page.locator('tr', { hasText: proxy }).getByText('✓ online').waitFor();
   assert.equal(await request(proxy, 'SET greeting hello'), '+OK\r\n');
   assert.equal(await request(proxy, 'GET greeting'), '$5\r\nhello\r\n');
 });

@@ -31,6 +31,7 @@ const STEP_DOWN_EVERY: Duration = Duration::from_secs(60);
 
 /// Something to do in a group. Actions that can destroy data carry the evidence of the gate.
 #[derive(Debug, Clone)]
+#[allow(clippy::large_enum_variant, reason = "a pass has few actions, and runs them at once")]
 pub(crate) enum Action {
     /// Sets or clears a problem that `status` shows.
     Report(About, Option<Problem>),

@@ -107,6 +107,7 @@ fn setting(data: &pb::State, spec: &Spec) -> api::Setting {
         default: spec.default_in(data).to_owned(),
         values: spec.values.describe(),
         about: spec.about.to_owned(),
+        has_no_effect: spec.has_no_effect(),
         phrase: Some(spec.values.phrase()),
         choices: spec.values.choices().iter().map(|word| (*word).to_owned()).collect(),
     }

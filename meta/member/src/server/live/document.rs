@@ -3,24 +3,34 @@
 //! Empty fields (0, false, empty text) are omitted. Values that fluctuate all the time are rounded,
 //! because pages receive every change. `assets/live.js` describes the fields.
 
+use std::collections::BTreeMap;
+
+use codis_problems::{Phrase, english, recognised};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::{BigKey, BusyClient, HotKey, SlowRequest};
 use codis_proto::meta::v1 as pb;
 use pb::promotion;
-use pb::slot_action::Phase;
 use serde_json::{Map, Value, json};
 
 use super::hour;
 use crate::load::{self, Meter, Rates};
+use crate::states::{self, Tone};
 
 /// The fields of a server's INFO that the brief status includes.
 pub(in crate::server) const INFO_FIELDS: [&str; 5] = [
-    "instantaneous_ops_per_sec",
+    "uptime_in_seconds",
     "connected_clients",
     "keyspace_hits",
     "keyspace_misses",
     codis_reconcile::FINDINGS,
 ];
+
+/// About how many of its own keys Codis looks up per second on a server. The server counts them
+/// among its hits and misses.
+const OWN_LOOKUPS_PER_S: u64 = 30;
+
+/// A hit rate with a larger error than this, in percentage points, is not shown.
+const HIT_ERROR_MAX: u64 = 10;
 
 /// How many slow requests are shown, of all proxies together.
 const SLOW_MAX: usize = 30;
@@ -43,7 +53,7 @@ pub(super) fn of(status: &api::Status, meter: &Meter) -> Value {
     let clients = proxies.iter().filter(|proxy| proxy.connected);
     let clients = clients.filter_map(|proxy| Some(proxy.stats.as_ref()?.sessions_alive)).sum();
     let leaving = status.proxies.as_ref().map_or(&[][..], |proxies| &proxies.leaving);
-    let severe = status.severe_warnings as usize;
+    let (severe, rates) = (status.severe_warnings as usize, load::server_rates(proxies));
     object([
         ("product", json!(status.product)),
         ("cluster", json!(format!("{:016x}", status.cluster))),
@@ -55,14 +65,15 @@ pub(super) fn of(status: &api::Status, meter: &Meter) -> Value {
         ("notes", json!(status.warnings[severe.min(status.warnings.len())..])),
         ("load", json!(hour::sample(&meter.all(), clients, masters))),
         ("slots", runs(slots)),
+        ("phases", states::phases_of_moves().iter().map(phrase).collect()),
         ("moves", status.moves.as_ref().map_or(Value::Null, moves)),
         (
             "operations",
             status.operations.iter().flat_map(|it| &it.operations).map(operation).collect(),
         ),
-        ("groups", by(groups, |group| group.gid.to_string(), group)),
+        ("groups", by(groups, |group| group.gid.to_string(), |one| group(one, rates.as_ref()))),
         ("proxy_count", json!(proxies.len())),
-        ("proxies", by(proxies, token, |one| proxy(one, meter.of(&token(one))))),
+        ("proxies", by(proxies, token, |one| proxy(one, status.epoch, meter.of(&token(one))))),
         ("leaving", json!(leaving)),
         ("sentinels", json!(status.sentinels)),
         ("members", status.members.as_ref().map_or(Value::Null, members)),
@@ -97,19 +108,14 @@ fn by<T>(list: &[T], key: impl Fn(&T) -> String, value: impl Fn(&T) -> Value) ->
 }
 
 /// Runs of slots with the same state: first, last, group. Moving slots also have the target group
-/// and the phase (1 for waiting, 2 for copying, 3 for changing hands).
+/// and the place of their phase in `phases`, from 1.
 fn runs(slots: &[pb::Slot]) -> Value {
     let state = |slot: &pb::Slot| {
         let action = slot.action.as_ref();
-        let phase = match action.and_then(|action| action.phase.as_ref()) {
-            None => 0,
-            Some(Phase::Pending(_)) => 1,
-            Some(Phase::Copying(_) | Phase::Migrating(_)) => 2,
-            Some(Phase::Preparing(_)) => 3,
-        };
+        let phase = action.map_or(0, |action| states::phase_of_move(action) + 1);
         (slot.group, action.map_or(0, |action| action.target), phase)
     };
-    let mut runs: Vec<(usize, usize, (u32, u32, u8))> = Vec::new();
+    let mut runs: Vec<(usize, usize, (u32, u32, usize))> = Vec::new();
     for (id, slot) in slots.iter().enumerate() {
         let state = state(slot);
         match runs.last_mut() {
@@ -117,7 +123,8 @@ fn runs(slots: &[pb::Slot]) -> Value {
             _ => runs.push((id, id, state)),
         }
     }
-    let run = |(first, last, (group, target, phase)): (usize, usize, (u32, u32, u8))| match phase {
+    let run = |(first, last, (group, target, phase)): (usize, usize, (u32, u32, usize))| match phase
+    {
         0 => json!([first, last, group]),
         _ => json!([first, last, group, target, phase]),
     };
@@ -146,15 +153,30 @@ fn survival(survival: &api::Survival) -> Value {
     survival.phrases.iter().map(phrase).collect()
 }
 
-fn phrase(phrase: &codis_problems::Phrase) -> Value {
-    let text = codis_problems::english(phrase);
-    json!({ "code": phrase.code, "arguments": phrase.arguments, "text": text })
+fn phrase(shown: &Phrase) -> Value {
+    let reasons = shown.reasons.iter().map(|(name, reason)| (name.clone(), phrase(reason)));
+    object([
+        ("code", json!(shown.code)),
+        ("arguments", json!(shown.arguments)),
+        ("reasons", reasons.collect()),
+        ("text", json!(english(shown))),
+    ])
+}
+
+/// A reason that the status has as text, with its code if it has one.
+fn reason(text: &str) -> Value {
+    recognised(text).as_ref().map_or_else(|| object([("text", json!(text))]), phrase)
+}
+
+fn state((tone, shown): (Tone, Phrase)) -> Value {
+    json!([tone, phrase(&shown)])
 }
 
 fn operation(operation: &api::Operation) -> Value {
     object([
         ("name", operation.phrase.as_ref().map_or(Value::Null, phrase)),
-        ("phase", json!(operation.phase)),
+        ("kind", json!(operation.kind)),
+        ("phase", phrase(&states::phase_of_operation(operation))),
         ("progress", operation.progress.as_ref().map_or(Value::Null, phrase)),
         ("awaits", operation.awaits.iter().map(phrase).collect()),
         (
@@ -191,14 +213,14 @@ fn moves(moves: &api::Moves) -> Value {
     let source = |source: &api::MoveSource| {
         object([
             ("addr", json!(source.addr)),
-            ("doing", json!(source.doing)),
+            ("doing", reason(&source.doing)),
             ("keys_total", json!(source.keys_total)),
             ("keys_moved", json!(source.keys_moved)),
             ("bytes_total", json!(source.bytes_total)),
             ("bytes_moved", json!(source.bytes_moved)),
             ("keys_per_s", json!(source.keys_a_second)),
             ("bytes_per_s", json!(source.bytes_a_second)),
-            ("trouble", json!(source.trouble)),
+            ("trouble", reason(&source.trouble)),
         ])
     };
     object([
@@ -211,7 +233,7 @@ fn moves(moves: &api::Moves) -> Value {
     ])
 }
 
-fn group(group: &api::Group) -> Value {
+fn group(group: &api::Group, rates: Option<&BTreeMap<&str, u64>>) -> Value {
     let promotion = group.promotion.as_ref().map(|promotion| {
         let phase = match promotion.phase {
             Some(promotion::Phase::Prepared(_)) => 2,
@@ -221,35 +243,47 @@ fn group(group: &api::Group) -> Value {
         json!({ "target": promotion.target, "phase": phase })
     });
     let order: Vec<&str> = group.servers.iter().map(|server| server.addr.as_str()).collect();
+    let one = |(place, one): (usize, &api::Server)| {
+        let ops = rates.map(|rates| rates.get(&*one.addr).copied().unwrap_or(0));
+        (one.addr.clone(), server(one, states::of_server(group, place), ops))
+    };
     object([
         ("slots", json!(group.slots)),
         ("write_acks", json!(group.write_acks)),
         ("out_of_sync", json!(group.out_of_sync)),
         ("promotion", json!(promotion)),
-        ("promotion_failure", json!(group.promotion_failure)),
+        ("promotion_failure", reason(&group.promotion_failure)),
         ("order", json!(order)),
-        ("servers", by(&group.servers, |server| server.addr.clone(), server)),
+        ("servers", group.servers.iter().enumerate().map(one).collect()),
     ])
 }
 
-fn server(server: &api::Server) -> Value {
+/// The share of hits in percent, and its error; null if that is too large.
+fn hit_rate(hits: u64, misses: u64, uptime_s: u64) -> Value {
+    let (all, own) = (hits + misses, uptime_s.saturating_mul(OWN_LOOKUPS_PER_S));
+    match (100 * own).checked_div(all.saturating_sub(own)) {
+        Some(error @ ..HIT_ERROR_MAX) => json!([(hits * 1000 / all) as f64 / 10.0, error]),
+        _ => Value::Null,
+    }
+}
+
+fn server(server: &api::Server, judged: (Tone, Phrase), ops: Option<u64>) -> Value {
     let unknown = api::ServerFacts::default();
     let facts = server.facts.as_ref().unwrap_or(&unknown);
     let info = |name: &str| facts.info.get(name).and_then(|text| text.parse::<u64>().ok());
-    let (hits, misses) = (info(INFO_FIELDS[2]), info(INFO_FIELDS[3]));
-    let looked_up = hits.unwrap_or(0) + misses.unwrap_or(0);
-    let hit_percent =
-        hits.map(|hits| (hits * 1000).checked_div(looked_up).unwrap_or(0) as f64 / 10.0);
+    let counts = info("keyspace_hits").zip(info("keyspace_misses")).zip(info("uptime_in_seconds"));
+    let hits = counts.map(|((hits, misses), uptime_s)| hit_rate(hits, misses, uptime_s));
     let sync = server.sync.map(|sync| if sync.running { "running" } else { "waiting" });
     object([
         ("datacenter", json!(server.datacenter)),
         ("replica_reads", json!(server.replica_reads)),
         ("sync", json!(sync)),
-        ("sync_failure", json!(server.sync_failure)),
-        ("deposed", json!(server.deposed.as_ref().map(|deposed| &deposed.reason))),
+        ("sync_failure", reason(&server.sync_failure)),
+        ("deposed", json!(server.deposed.as_ref().map(|deposed| reason(&deposed.reason)))),
         ("asked", json!(server.facts.is_some())),
-        ("error", json!(facts.error)),
-        ("trouble", json!(facts.trouble)),
+        ("state", state(judged)),
+        ("error", reason(&facts.error)),
+        ("problem", json!(facts.problem.as_ref().map(crate::json::of_problem))),
         ("version", json!(facts.version)),
         ("role", json!(facts.role)),
         ("master", json!(facts.master_addr)),
@@ -261,10 +295,10 @@ fn server(server: &api::Server) -> Value {
         ("memory", json!(rounded(facts.used_memory_bytes))),
         ("memory_max", json!(facts.max_memory_bytes)),
         ("keys", json!(facts.keys)),
-        ("ops", json!(info(INFO_FIELDS[0]))),
-        ("clients", json!(info(INFO_FIELDS[1]))),
-        ("looked_up", json!(looked_up > 0)),
-        ("hit_percent", json!(hit_percent)),
+        ("ops", json!(ops.map(rounded))),
+        ("lacks_ops", json!(ops.is_none())),
+        ("clients", json!(info("connected_clients"))),
+        ("hits", json!(hits)),
     ])
 }
 
@@ -278,7 +312,7 @@ fn token(proxy: &api::Proxy) -> String {
     proxy.model.as_ref().map_or_else(String::new, |model| model.token.clone())
 }
 
-fn proxy(proxy: &api::Proxy, rates: Option<&Rates>) -> Value {
+fn proxy(proxy: &api::Proxy, epoch: u64, rates: Option<&Rates>) -> Value {
     let (no_model, no_stats) = Default::default();
     let model: &pb::Proxy = proxy.model.as_ref().unwrap_or(&no_model);
     let stats = proxy.stats.as_ref().unwrap_or(&no_stats);
@@ -298,7 +332,7 @@ fn proxy(proxy: &api::Proxy, rates: Option<&Rates>) -> Value {
         ("started", json!(model.start_unix_ms / 1000)),
         ("presence", json!(["online", "lost", "stopped"][model.presence as usize % 3])),
         ("connected", json!(proxy.connected)),
-        ("failing", json!(stats.failing)),
+        ("state", state(states::of_proxy(proxy, Some(epoch)))),
         ("acked", json!(model.acked_epoch)),
         ("load", json!(sample[..5])),
         ("memory", json!(rounded(stats.resident_bytes))),
@@ -384,7 +418,7 @@ mod tests {
     #[test]
     fn consecutive_slots_in_the_same_state_form_one_range() {
         let on = |group| pb::Slot { group, ..pb::Slot::default() };
-        let phase = Some(Phase::Copying(pb::slot_action::Copying {}));
+        let phase = Some(pb::slot_action::Phase::Copying(pb::slot_action::Copying {}));
         let action = pb::SlotAction { target: 2, phase, ..pb::SlotAction::default() };
         let moving = pb::Slot { action: Some(action), ..on(1) };
         let slots = [on(1), on(1), moving.clone(), moving, on(2)];
@@ -403,10 +437,18 @@ mod tests {
             ..api::Status::default()
         };
         let document = of(&status, &Meter::default());
-        assert_eq!(document["groups"]["3"], json!({"order": ["a:1"], "servers": {"a:1": {}}}));
+        let state = json!(["warn", {"code": "StateUnchecked", "text": "not checked yet"}]);
+        let expected = json!({"order": ["a:1"], "servers": {"a:1": {"state": state}}});
+        assert_eq!(document["groups"]["3"], expected);
         assert_eq!((&document["severe"], &document["notes"]), (&json!(["bad"]), &json!(["so so"])));
         assert_eq!(document["problems"][0]["remedy"], "REMEDY_LIST_PROXIES");
         assert!(!document.to_string().contains("null"));
+    }
+
+    #[test]
+    fn a_hit_rate_is_shown_only_if_it_is_mostly_that_of_clients() {
+        assert_eq!(hit_rate(1_000, 1_200, 100), Value::Null);
+        assert_eq!(hit_rate(90_000, 10_000, 100), json!([90.0, 3]));
     }
 
     #[test]

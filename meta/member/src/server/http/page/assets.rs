@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use codis_problems::{NESTED, catalogue, phrases, templates};
+use codis_problems::TEXTS;
 use codis_service::hex::hex;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -73,11 +73,8 @@ static IMAGE: LazyLock<Asset> = LazyLock::new(|| Asset::new("image/svg+xml", ICO
 
 /// The Chinese texts of the page and of every code, for `words.js`. Members send the English ones.
 static TRANSLATIONS: LazyLock<Asset> = LazyLock::new(|| {
-    let problems = catalogue::ENTRIES.iter().map(|entry| (entry.code, entry.chinese));
-    let phrases = phrases::ENTRIES.iter().map(|entry| (entry.code, entry.chinese));
-    let codes: serde_json::Value = problems.chain(phrases).collect();
-    let reasons = serde_json::json!({ "nested": NESTED, "templates": templates() });
-    let all = format!(r#"{{"codes":{codes},"reasons":{reasons},"page":{CHINESE}}}"#);
+    let codes: serde_json::Value = TEXTS.iter().map(|(code, [_, text])| (code, *text)).collect();
+    let all = format!(r#"{{"codes":{codes},"page":{CHINESE}}}"#);
     Asset::new("application/json", all.into())
 });
 
@@ -216,7 +213,7 @@ mod tests {
     #[test]
     fn the_page_has_a_button_for_every_remedy() {
         let problems = include_str!("assets/problems.js");
-        for (_, _, remedy) in catalogue::ENTRIES.iter().map(|entry| entry.class) {
+        for (_, _, remedy) in codis_problems::catalogue::ENTRIES.iter().map(|entry| entry.class) {
             let has_button = problems.contains(&format!("\n  {}: ", remedy.as_str_name()));
             assert_eq!(has_button, remedy != codis_problems::Remedy::None, "{remedy:?}");
         }

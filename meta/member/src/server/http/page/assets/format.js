@@ -28,8 +28,8 @@ const UNITS = ['B', 'KB', 'MB', 'GB', 'TB', 'PB'];
 /** Bytes, in units of 1024. */
 export function bytes(number) {
   let [value, unit] = [number ?? 0, 0];
-  while (value >= 1000 && unit < UNITS.length - 1) [value, unit] = [value / 1024, unit + 1];
-  return `${value >= 100 || unit === 0 ? Math.round(value) : value.toFixed(1)} ${UNITS[unit]}`;
+  while (value >= 1024 && unit < UNITS.length - 1) [value, unit] = [value / 1024, unit + 1];
+  return `${unit === 0 ? Math.round(value) : value.toFixed(1)} ${UNITS[unit]}`;
 }
 
 /** The duration of a request, given in microseconds. */

@@ -10,7 +10,7 @@ import { createProduct, goalPanel, scaleProduct } from './shape.js';
 import { rebalance, swatch } from './slots.js';
 import { sparesPanel } from './spares.js';
 import { cells, factList } from './tables.js';
-import { language, t, translated } from './words.js';
+import { said, t } from './words.js';
 
 /** How many groups are drawn; the filter finds the others. */
 const GROUPS_MAX = 100;
@@ -18,22 +18,9 @@ const GROUPS_MAX = 100;
 let groupFilter = '';
 let redrawPage = () => {};
 
-/** The state of a server: `[tone, words]`. */
-function serverState(group, addr) {
-  const server = group.servers[addr];
-  const isMaster = group.order[0] === addr;
-  if (!server.asked) return ['warn', t('not checked yet')];
-  if (server.error) return ['bad', t('does not answer')];
-  if (server.sync === 'running' || server.sync_left) return ['warn', t('is being synced')];
-  if (server.sync) return ['warn', t('waits to be synced')];
-  if (isMaster !== (server.role === 'master')) {
-    return ['bad', isMaster ? t('should be a master') : t('follows no master')];
-  }
-  if (!isMaster && !server.link_up) return ['bad', t('no connection to its master')];
-  // The text is English. The overview has it in both languages.
-  if (server.trouble) return ['warn', language === 'en' ? server.trouble : t('has a problem')];
-  return ['good', t('ok')];
-}
+/** The state of a server or a proxy. A leader of an older release does not describe it. */
+export const stateBadge = ({ state }) =>
+  badge(state ? [state[0], said(state[1])] : ['warn', t('unknown')]);
 
 function lag(server) {
   if (server.role === 'master') return '–';
@@ -67,10 +54,11 @@ function serverRow(gid, group, addr) {
       h('button', { class: 'link', onclick: () => openServer(gid, addr) }, addr)),
     cells(SERVER_COLUMNS(), [
       isMaster ? t('master') : server.replica_reads ? t('replica, serves reads') : t('replica'),
-      badge(serverState(group, addr)),
+      stateBadge(server),
       ...[
         isMaster ? '–' : lag(server), memory(server), count(server.keys),
-        server.looked_up ? `${server.hit_percent ?? 0} %` : '–', count(server.ops),
+        server.hits ? `${server.hits[0]} %${server.hits[1] ? ` ±${server.hits[1]}` : ''}` : '–',
+        server.lacks_ops ? '–' : count(server.ops),
       ].map((figure) => (isSilent(server) ? '–' : figure)),
       server.version ?? '–',
     ]));
@@ -244,10 +232,10 @@ export function openServer(gid, addr) {
     const master = group.servers[group.order[0]];
     const facts = [
       [t('Group'), gid], [t('Role'), isMaster ? t('master') : t('replica')],
-      [t('State'), badge(serverState(group, addr))],
-      server.error && [t('Error'), translated(server.error)],
-      server.deposed && [t('Replaced because'), translated(server.deposed)],
-      server.sync_failure && [t('Last sync'), translated(server.sync_failure)],
+      [t('State'), stateBadge(server)],
+      (server.problem || server.error) && [t('Error'), said(server.problem ?? server.error)],
+      server.deposed && [t('Replaced because'), said(server.deposed)],
+      server.sync_failure && [t('Last sync'), said(server.sync_failure)],
       ...(isSilent(server) ? [] : [
         !isMaster && [t('Follows'), server.master ?? '–'], !isMaster && [t('Lag'), lag(server)],
         server.sync_left
@@ -322,11 +310,11 @@ export function openGroup(gid) {
         t('Slots: {0}. Servers: {1}.', whole(group.slots), whole(group.order?.length))),
       group.promotion_failure
         && h('p', { class: 'warn' },
-          t('Its master was not changed: {0}', translated(group.promotion_failure))),
+          t('Its master was not changed: {0}', said(group.promotion_failure))),
       h('ul', { class: 'plain options' },
         group.order?.map((addr) => h('li', { class: 'row' },
           h('button', { class: 'link', onclick: () => openServer(gid, addr) }, addr),
-          group.servers && badge(serverState(group, addr)))),
+          group.servers && stateBadge(group.servers[addr]))),
         option(t('Add a master or a replica'), t('Add a server…'), () => addServer(gid)),
         option(t('{0} replicas confirm each write', group.write_acks ?? 0), t('Change…'), setAcks),
         option(t('Move all its slots to the other groups'), t('Plan moves'), drain),

@@ -4,7 +4,8 @@
 // Fields that are 0, false or empty are omitted. `load` and the samples of `hour`, by seconds since
 // 1970, are [requests/s, errors/s, median and 99th percentile in µs, clients, bytes, keys]. `slots`
 // has runs of slots with the same state: [first, last, group], and for moving slots [..., target,
-// phase], with phase 1 for waiting, 2 for copying and 3 for changing hands. `changes` is the index
+// phase], where phase is a place in `phases`, from 1. A `state` is [tone, phrase], a reason is a
+// phrase, and `hits` is [percent, error]. `changes` is the index
 // of the newest change in the history. With `part`, the details of groups and proxies are still on
 // their way: groups have only their `order`. `problems` are those of problem.proto; a leader of
 // release 0.2 sends only their texts, in `severe` and `notes`. `commands` are [name,

@@ -64,23 +64,13 @@ function health(redraw) {
       t('Show all {0}', whole(all.length))));
 }
 
-/**
- * The phase of an operation in the page's language.
- * @param {string} phase
- * @returns {string}
- */
-const phaseName = (phase) => ({
-  queued: t('queued'), running: t('running'), 'at-barrier': t('at the barrier'),
-  finishing: t('finishing'), interrupted: t('interrupted'),
-})[phase] ?? phase;
-
 /** What is running, how far it is, and what it waits for. */
 function operations() {
   /** @type {(one: Record<string, any>) => any} */
   const item = ({ name, phase, progress, awaits = [], obstacles = [] }) => h('li', {},
     said(name),
     h('span', { class: 'soft' }, ` · ${[
-      phaseName(phase), progress && said(progress),
+      said(phase), progress && said(progress),
       ...awaits.map((/** @type {any} */ other) => t('waits for {0}', said(other))),
       ...obstacles.map((/** @type {any} */ obstacle) => said(obstacle)),
     ].filter(Boolean).join(' · ')}`));

@@ -4,10 +4,11 @@ import { askMember, change } from './api.js';
 import { ask, changer, details, reason, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { whole } from './format.js';
+import { product } from './live.js';
 import { memoryPlan } from './memory.js';
 import { polled } from './polled.js';
 import { table } from './tables.js';
-import { notesOf, said, t, translated } from './words.js';
+import { notesOf, said, t } from './words.js';
 
 /** @typedef {{ database?: number, keys: string, tag: string, whole?: boolean }} Rule */
 
@@ -129,6 +130,10 @@ function changedRules(before, after) {
     ...only(before, after, t('is being removed'))];
 }
 
+/** @returns {unknown[]} What holds up the change of the rules. */
+const rulesObstacles = () => product.operations
+  ?.find((/** @type {{ kind: string }} */ { kind }) => kind === 'rules')?.obstacles ?? [];
+
 /** @param {() => void} redraw */
 export function placementView(redraw) {
   const [placement, alert] = currentPlacement(redraw);
@@ -146,7 +151,7 @@ export function placementView(redraw) {
         changer({ onclick: cancelRules }, t('Cancel the change…'))),
       table([...ruleColumns(), t('State')], changedRules(placement.rules, next.rules),
         t('Only their order changes.')),
-      next.failure && h('p', { class: 'bad' }, t('Waiting: {0}', translated(next.failure)))),
+      rulesObstacles().map((obstacle) => h('p', { class: 'bad' }, said(obstacle)))),
     placement && h('section', { class: 'panel', id: 'rules', 'data-key': 'rules' },
       h('h2', {}, t('Rules in effect')),
       table([...ruleColumns(), ''], placement.rules.map(row), t('None')),

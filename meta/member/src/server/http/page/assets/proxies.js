@@ -6,7 +6,7 @@ import { bar } from './charts.js';
 import { ask, changer, report } from './dialogs.js';
 import { h } from './dom.js';
 import { bytes, count, micros, moment, span, whole } from './format.js';
-import { badge } from './groups.js';
+import { stateBadge } from './groups.js';
 import { product, proxies } from './live.js';
 import { cells, table } from './tables.js';
 import { t } from './words.js';
@@ -15,16 +15,6 @@ import { t } from './words.js';
 const PROXIES_MAX = 200;
 
 let proxyFilter = '';
-
-function proxyState(proxy) {
-  if (proxy.presence === 'stopped') return ['warn', t('stopped')];
-  if (!proxy.connected) return ['bad', t('not connected')];
-  if (proxy.failing) return ['bad', t('reaches no master')];
-  if ((proxy.acked ?? 0) < product.epoch) {
-    return ['warn', t('behind, at epoch {0}', proxy.acked ?? 0)];
-  }
-  return ['good', t('serving')];
-}
 
 export function addProxy() {
   ask({
@@ -70,7 +60,7 @@ function proxyRow([token, proxy]) {
         t('epoch {0}', proxy.acked ?? 0)]
         .filter(Boolean).join(' · '))),
     cells(PROXY_COLUMNS(), [
-      badge(proxyState(proxy)),
+      stateBadge(proxy),
       // The figures of a proxy that is gone are outdated.
       ...[
         count(ops), count(errors), `${micros(median)} / ${micros(worst)}`, whole(clients),

@@ -85,7 +85,8 @@ export function settingsView(redraw, isNew) {
     settingsTrouble && h('p', { class: 'panel alert', role: 'alert' }, settingsTrouble),
     settings && h('form',
       { class: 'panel settings', onsubmit: (event) => { event.preventDefault(); save(redraw); } },
-      h('ul', { class: 'plain' }, settings.map((setting) => settingRow(setting, redraw))),
+      h('ul', { class: 'plain' }, settings.filter((setting) => !setting.has_no_effect)
+        .map((setting) => settingRow(setting, redraw))),
       mayChange() && h('footer', { class: changed ? 'sticky' : '' },
         h('span', { class: 'soft grow' }, changed ? t('{0} unsaved changes',
             changed) : t('Changes apply to the whole product immediately.')),

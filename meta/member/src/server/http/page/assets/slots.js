@@ -9,7 +9,7 @@ import { groups, product, slots } from './live.js';
 import { memoryPlan } from './memory.js';
 import { lookupPanel } from './lookup.js';
 import { failingGroups } from './problems.js';
-import { notesOf, said, t, translated } from './words.js';
+import { notesOf, said, t } from './words.js';
 
 const SLOTS = 1024;
 /** The number of group colours, and of marks on them. Further groups reuse both. */
@@ -40,11 +40,9 @@ export const swatch = (gid) =>
 
 const groupName = (gid) => (gid === 0 ? t('no group') : t('group {0}', gid));
 
-const PHASES = () => ['', t('waiting to move'), t('copying keys'), t('switching over')];
-
 function about({ slot, group, target, phase }) {
   const where = phase
-    ? `${groupName(group)} → ${groupName(target)}, ${PHASES()[phase]}`
+    ? `${groupName(group)} → ${groupName(target)}, ${said(product.phases?.[phase - 1] ?? '')}`
     : groupName(group);
   return t('Slot {0}: {1}', slot, failingGroups().has(group) ? t('{0}, fails', where) : where);
 }
@@ -152,11 +150,11 @@ export function movesPanel(brief = false) {
     const part = one.keys_total ? (one.keys_moved ?? 0) / one.keys_total : 0;
     return h('li', { 'data-key': `source-${gid}` },
       h('p', { class: 'row' }, h('strong', {}, swatch(gid), t('From group {0}', gid)),
-        h('span', { class: 'soft' }, translated(one.doing))),
+        h('span', { class: 'soft' }, one.doing && said(one.doing))),
       bar(part, t('Moved from group {0}', gid)),
       h('p', { class: 'soft small' },
         t('{0} of {1} keys', whole(one.keys_moved), whole(one.keys_total)), rate && ` · ${rate}`),
-      one.trouble && h('p', { class: 'bad small' }, t('Waiting: {0}', translated(one.trouble))));
+      one.trouble && h('p', { class: 'bad small' }, t('Waiting: {0}', said(one.trouble))));
   };
   const cancel = () => ask({
     title: t('Cancel all moves'), action: t('Cancel moves'), danger: true,

@@ -33,55 +33,18 @@ export function t(text, ...values) {
   return place(language === 'zh' ? (chinese.page.texts[text] ?? text) : text, values);
 }
 
-/**
- * The pattern that finds the arguments of a reason in its text. `reason.rs` does the same.
- * @param {string} template
- */
-function patternOf(template) {
-  const pieces = template.split(/[{}]/).map((piece, at) => {
-    if (at % 2 === 0) return piece.replace(/[^\w ]/g, '\\$&');
-    const isWord = at === 1 && template.startsWith('{') && piece !== 'reason';
-    // A name may come twice.
-    return `(?<${piece}$${at}>${isWord ? '\\S' : '.'}*?)`;
-  });
-  return new RegExp(`^${pieces.join('')}$`, 's');
-}
-
-/** @type {[RegExp, string][] | undefined} The pattern and the Chinese text of each reason. */
-let reasonPatterns;
-
-/** @type {(text: string, values: Record<string, string>) => string} */
-const filled = (text, values) => text.replace(/\{(\w+)\}/g, (_, name) => {
-  if (name === 'role') return t(values.role);
-  return chinese.reasons.nested.includes(name) ? translated(values[name]) : values[name];
-});
-
-/**
- * A reason in the page's language. Members store and send reasons in English.
- * @param {string} english
- * @returns {string}
- */
-export function translated(english = '') {
-  if (language !== 'zh' || !english) return english;
-  reasonPatterns ??= chinese.reasons.templates.map(
-    (/** @type {string[]} */ [template, text]) => [patternOf(template), text]);
-  for (const [pattern, text] of reasonPatterns ?? []) {
-    const found = pattern.exec(english);
-    if (!found) continue;
-    const values = Object.entries(found.groups ?? {}).map(([name, it]) => [name.split('$')[0], it]);
-    return filled(text, Object.fromEntries(values));
-  }
-  return english;
-}
+/** @type {(text: string, coded: Record<string, any>) => string} */
+const filled = (text, { arguments: values, reasons }) => text.replace(/\{(\w+)\}/g, (_, name) =>
+  (name === 'role' ? t(values.role) : said(reasons?.[name], values?.[name] ?? '')));
 
 /**
  * A problem or a phrase of a member, in the page's language. It stays `english` if the member sent
- * no code, as release 0.2 does, or one that this page does not know.
+ * no code, as older releases may, or one that this page does not know.
  */
-export function said(coded, english = coded.text) {
+export function said(coded, english = coded.text ?? coded) {
   const text = language === 'zh' && chinese.codes[coded?.code];
   if (!text) return english;
-  return (coded.impact ? said(coded.impact, '') : '') + filled(text, coded.arguments);
+  return (coded.impact ? said(coded.impact, '') : '') + filled(text, coded);
 }
 
 /** The notes of a reply, as problems. */
