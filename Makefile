@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
 	bench-backup bench-import bench-standby bench-overload bench-write-acks bench-users bench-instructions soak fleet \
-	audit clients fuzz proto commands settings problems operations compatibility metrics interfaces behaviour package \
+	bench-keys audit clients fuzz proto commands settings problems operations compatibility metrics interfaces behaviour package \
 	fixtures
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
@@ -74,6 +74,9 @@ bench-backup: ## Compare a backup and a restore with redis-cli --rdb and a serve
 
 bench-import: ## Compare an import as a replica with one that scans its source; two minutes
 	@scripts/bench-cluster.sh import
+
+bench-keys: ## Measure the time and the error of `codis-admin keys memory`; two minutes
+	@scripts/bench-cluster.sh keys
 
 bench-standby: ## Measure a standby's lag, its cost beside a continuous backup, and a switchover; seven minutes
 	@scripts/bench-cluster.sh standby

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make bench-meta` and its relatives: bench-cluster.sh
-# meta|moves|failover|distance|backup|import|standby|overload [OPTION...]. The tables are printed
-# and saved in bench/results/. `--help` lists the options of each part.
+# meta|moves|failover|distance|backup|import|keys|standby|overload [OPTION...]. The tables are
+# printed and saved in bench/results/. `--help` lists the options of each part.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -177,7 +177,24 @@ pub(crate) enum Command {
     /// The product's settings
     #[command(subcommand, after_help = "Example:\n  codis-admin config get")]
     Config(ConfigCommand),
-    /// The keys with the most requests, and the largest keys
+    /// List slow requests: how long they ran and waited, and who sent them
+    #[command(after_help = "Example:\n  codis-admin slowlog")]
+    Slowlog {
+        /// How many of the newest to show, up to 1000
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
+        count: u32,
+    },
+    /// Write a file to attach to a bug report; it has no password, key name or value
+    #[command(after_help = "Example:\n  codis-admin report codis-report.json")]
+    Report {
+        /// The file, or - for standard output
+        file: PathBuf,
+        /// Overwrite the file if it exists
+        #[arg(long)]
+        force: bool,
+    },
+    /// The keys with the most requests, the largest keys, and what uses the memory
     #[command(subcommand, after_help = "Example:\n  codis-admin keys hot")]
     Keys(KeysCommand),
     /// Show the load in the terminal: groups, proxies, moves, hot and big keys, busy clients

@@ -3,7 +3,8 @@
 //! `cli` defines the command line. `commands` runs the commands: each makes its calls through
 //! `codis_member::client` and passes the reply to `output`, which prints a table for people or JSON
 //! for scripts. `top` is the live view in the terminal. `confirm` asks before changes that cannot
-//! be undone. `declaration` is the file of `apply`. `compat` recognizes the flags of Codis's own
+//! be undone. `declaration` is the file of `apply`, and `redaction` cleans that of `report`.
+//! `compat` recognizes the flags of Codis's own
 //! codis-admin. Exit codes: 0 success, 1 failure, 2 invalid command line.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is its purpose")]
 
@@ -14,6 +15,7 @@ mod confirm;
 mod declaration;
 mod lists;
 mod output;
+mod redaction;
 mod top;
 
 use clap::CommandFactory as _;

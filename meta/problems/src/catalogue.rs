@@ -1214,6 +1214,9 @@ table! { (Severity, Effect, Remedy);
     MoveForgetsIdempotence { server } Note None None
         "{server} runs Redis 8.6: a large stream forgets the IDMP ids of entries that are added during its move"
         "{server} 运行 Redis 8.6：大的 stream 会忘记迁移期间所添加条目的 IDMP id";
+    ServerNotRead { server, group, reason } Note None CheckServer
+        "the figures lack {server} of group {group}: {reason}"
+        "数据中缺少组 {group} 的 {server}：{reason}";
     KeysNotSampled { server, reason } Note None None
         "{reason}: its keys are not included"
         "{reason}：未计入它的键";

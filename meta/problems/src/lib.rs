@@ -253,6 +253,7 @@ macro_rules! notes {
 }
 
 notes! {
-    api::Changed, api::MovesChecked, api::PlacementSuggestions, api::ProxyDone, api::RebalancePlan,
+    api::Changed, api::MemoryEstimate, api::SlowLog, api::MovesChecked,
+    api::PlacementSuggestions, api::ProxyDone, api::RebalancePlan,
     api::ReleasedServer, api::ShapePlan, codis_proto::link::v1::Done
 }

@@ -133,6 +133,134 @@ pub struct Status {
     #[prost(message, repeated, tag = "25")]
     pub maintenances: ::prost::alloc::vec::Vec<super::super::meta::v1::Maintenance>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetLocalViewRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LocalView {
+    /// From its copy of the state, which may be old, and the INFO of each server. It has no problems,
+    /// and no counters of proxies.
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<Status>,
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<Settings>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSlowLogRequest {
+    /// How many entries to return; 0 for 1,000, which is the most.
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SlowLog {
+    /// The newest first.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<slow_log::Entry>,
+    /// How many older ones there are.
+    #[prost(uint32, tag = "2")]
+    pub omitted: u32,
+    /// Of all entries, the one that has run longest; not set if no server has logged any.
+    #[prost(message, optional, tag = "3")]
+    pub longest: ::core::option::Option<slow_log::Entry>,
+    /// The servers whose logs are missing, and the same with codes.
+    #[prost(string, repeated, tag = "4")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "5")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+}
+/// Nested message and enum types in `SlowLog`.
+pub mod slow_log {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Entry {
+        /// When it ended, by the leader's clock.
+        #[prost(uint64, tag = "1")]
+        pub unix_time_s: u64,
+        /// The time that the server has spent on it; not set if that is unknown.
+        #[prost(uint64, optional, tag = "2")]
+        pub run_us: ::core::option::Option<u64>,
+        /// The time that a proxy has measured, less `run_us`; not set if no proxy has logged it.
+        #[prost(uint64, optional, tag = "3")]
+        pub wait_us: ::core::option::Option<u64>,
+        /// The server has not logged it. So `run_us` is its threshold, and the request has run for less
+        /// than that and waited for more than `wait_us`.
+        #[prost(bool, tag = "4")]
+        pub is_bound: bool,
+        /// As in codis.link.v1.SlowRequest. Arguments that may be secret are left out.
+        #[prost(string, tag = "5")]
+        pub request: ::prost::alloc::string::String,
+        #[prost(string, tag = "6")]
+        pub server: ::prost::alloc::string::String,
+        /// The address of the proxy; empty for a direct client of the server.
+        #[prost(string, tag = "7")]
+        pub proxy: ::prost::alloc::string::String,
+        /// These are empty if they are unknown.
+        #[prost(string, tag = "8")]
+        pub user: ::prost::alloc::string::String,
+        #[prost(string, tag = "9")]
+        pub client: ::prost::alloc::string::String,
+        #[prost(string, tag = "10")]
+        pub name: ::prost::alloc::string::String,
+        /// As in codis.link.v1.SlowRequest.
+        #[prost(uint64, tag = "11")]
+        pub others: u64,
+        /// Codis has sent it for itself, for example to move keys.
+        #[prost(bool, tag = "12")]
+        pub is_own: bool,
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EstimateMemoryRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemoryEstimate {
+    /// The largest first, at most 1,000. A key counts for the longest pattern that it matches.
+    #[prost(message, repeated, tag = "1")]
+    pub patterns: ::prost::alloc::vec::Vec<memory_estimate::Usage>,
+    /// The sum for each database, with the pattern "\*".
+    #[prost(message, repeated, tag = "2")]
+    pub databases: ::prost::alloc::vec::Vec<memory_estimate::Usage>,
+    /// How many names were read, and how many of these keys were measured.
+    #[prost(uint64, tag = "3")]
+    pub keys_read: u64,
+    #[prost(uint64, tag = "4")]
+    pub keys_measured: u64,
+    /// The server of each group that was read.
+    #[prost(string, repeated, tag = "5")]
+    pub servers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Their used_memory, which also has buffers and tables.
+    #[prost(uint64, tag = "6")]
+    pub used_memory_bytes: u64,
+    /// The groups that are missing, and the same with codes.
+    #[prost(string, repeated, tag = "7")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "8")]
+    pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
+}
+/// Nested message and enum types in `MemoryEstimate`.
+pub mod memory_estimate {
+    /// Each figure is off by at most its error, 19 times out of 20. Errors cannot account for a few
+    /// huge keys that the sample has missed.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Usage {
+        #[prost(uint32, tag = "1")]
+        pub database: u32,
+        /// As redis-cli prints a key.
+        #[prost(string, tag = "2")]
+        pub pattern: ::prost::alloc::string::String,
+        /// As MEMORY USAGE reports it.
+        #[prost(uint64, tag = "3")]
+        pub bytes: u64,
+        #[prost(uint64, tag = "4")]
+        pub bytes_error: u64,
+        #[prost(uint64, tag = "5")]
+        pub keys: u64,
+        #[prost(uint64, tag = "6")]
+        pub keys_error: u64,
+        /// The keys without a time to live.
+        #[prost(uint64, tag = "7")]
+        pub lasting_keys: u64,
+        #[prost(uint64, tag = "8")]
+        pub lasting_keys_error: u64,
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckMaintenanceRequest {
     /// An IP address, a host name, an announced name, or the address of one server.
@@ -2007,6 +2135,72 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "ListOperations"));
             self.inner.unary(req, path, codec).await
         }
+        /// The slow logs of the servers and the proxies, as one. Since release 0.6.
+        pub async fn get_slow_log(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetSlowLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::SlowLog>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/GetSlowLog",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "GetSlowLog"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The memory that keys use, by database and pattern. It takes seconds. Since release 0.6.
+        pub async fn estimate_memory(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EstimateMemoryRequest>,
+        ) -> std::result::Result<tonic::Response<super::MemoryEstimate>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/EstimateMemory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "EstimateMemory"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// What the member that is asked can tell without a leader. Since release 0.6.
+        pub async fn get_local_view(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetLocalViewRequest>,
+        ) -> std::result::Result<tonic::Response<super::LocalView>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/codis.admin.v1.Admin/GetLocalView",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("codis.admin.v1.Admin", "GetLocalView"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Tells the leader of an import or a restore. Without a renewal for 15 s, it is interrupted.
         pub async fn change_import(
             &mut self,
@@ -3412,6 +3606,21 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ListOperationsRequest>,
         ) -> std::result::Result<tonic::Response<super::Operations>, tonic::Status>;
+        /// The slow logs of the servers and the proxies, as one. Since release 0.6.
+        async fn get_slow_log(
+            &self,
+            request: tonic::Request<super::GetSlowLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::SlowLog>, tonic::Status>;
+        /// The memory that keys use, by database and pattern. It takes seconds. Since release 0.6.
+        async fn estimate_memory(
+            &self,
+            request: tonic::Request<super::EstimateMemoryRequest>,
+        ) -> std::result::Result<tonic::Response<super::MemoryEstimate>, tonic::Status>;
+        /// What the member that is asked can tell without a leader. Since release 0.6.
+        async fn get_local_view(
+            &self,
+            request: tonic::Request<super::GetLocalViewRequest>,
+        ) -> std::result::Result<tonic::Response<super::LocalView>, tonic::Status>;
         /// Tells the leader of an import or a restore. Without a renewal for 15 s, it is interrupted.
         async fn change_import(
             &self,
@@ -3982,6 +4191,139 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListOperationsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/GetSlowLog" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSlowLogSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::GetSlowLogRequest>
+                    for GetSlowLogSvc<T> {
+                        type Response = super::SlowLog;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetSlowLogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::get_slow_log(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSlowLogSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/EstimateMemory" => {
+                    #[allow(non_camel_case_types)]
+                    struct EstimateMemorySvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::EstimateMemoryRequest>
+                    for EstimateMemorySvc<T> {
+                        type Response = super::MemoryEstimate;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EstimateMemoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::estimate_memory(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EstimateMemorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/codis.admin.v1.Admin/GetLocalView" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetLocalViewSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::GetLocalViewRequest>
+                    for GetLocalViewSvc<T> {
+                        type Response = super::LocalView;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetLocalViewRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::get_local_view(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetLocalViewSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

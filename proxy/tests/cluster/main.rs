@@ -17,6 +17,7 @@ mod changes;
 mod codis;
 mod dashboard;
 mod dataset;
+mod diagnosis;
 mod differential;
 mod encrypted;
 mod failovers;

@@ -19,6 +19,7 @@ mod placement;
 mod proxy;
 mod recover;
 mod release;
+mod report;
 mod restore;
 mod restore_settings;
 mod risk;
@@ -115,6 +116,8 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Meta(command) => session.meta(command).await,
         Command::Config(command) => session.config(command).await,
         Command::Keys(command) => session.keys(command).await,
+        Command::Slowlog { count } => session.slow_log(count).await,
+        Command::Report { file, force } => session.report(&file, force).await,
         Command::Import(import) => session.import(*import).await,
         Command::CopyOut(command) => session.copy_out(*command, &password).await,
         Command::Verify(verify) => session.verify(verify).await,

@@ -9,6 +9,7 @@
 
 pub(crate) mod backups;
 mod cross_slot;
+mod diagnosis;
 mod folding;
 mod import;
 mod losses;
@@ -34,6 +35,7 @@ use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 
 pub(crate) use cross_slot::{parted, suggestions};
+pub(crate) use diagnosis::{key_memory, slow_log};
 pub(crate) use folding::folded;
 pub(crate) use import::{ImportBar, comparison};
 pub(crate) use losses::losses;

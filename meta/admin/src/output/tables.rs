@@ -123,7 +123,8 @@ pub(super) fn servers(groups: &[api::Group]) -> Table {
         for (place, server) in group.servers.iter().enumerate() {
             let first = |text: u32| if place == 0 { text.to_string() } else { String::new() };
             let facts = server.facts.clone().unwrap_or_default();
-            let if_seen = |text| if facts.role.is_empty() { "?".to_owned() } else { text };
+            let is_current = !facts.role.is_empty() && facts.error.is_empty();
+            let if_seen = |text| if is_current { text } else { "?".to_owned() };
             let mut name = server.addr.clone();
             if !server.datacenter.is_empty() {
                 name.push_str(&format!(" ({})", server.datacenter));

@@ -179,8 +179,9 @@ fn groups_list(groups: &[api::Group], proxies: &[api::Proxy]) -> List {
             true => cell("no servers", Tone::Warning),
             false => state(states::of_server(group, 0)),
         };
+        let is_unknown = facts.role.is_empty() || !facts.error.is_empty();
         let memory = match (facts.used_memory_bytes, facts.max_memory_bytes) {
-            _ if facts.role.is_empty() => plain("-"),
+            _ if is_unknown => plain("-"),
             (used, 0) => plain(bytes(used)),
             (used, max) => {
                 let tone = if used / 10 >= max / 11 { Tone::Warning } else { Tone::Plain };
@@ -192,7 +193,7 @@ fn groups_list(groups: &[api::Group], proxies: &[api::Proxy]) -> List {
             plain(group.servers.first().map_or("", |master| &master.addr)),
             plain(group.slots),
             ops(group).map_or_else(|| plain("-"), |ops| plain(count(ops))),
-            if facts.role.is_empty() { plain("-") } else { plain(count(facts.keys)) },
+            if is_unknown { plain("-") } else { plain(count(facts.keys)) },
             memory,
             replicas(group),
             state,

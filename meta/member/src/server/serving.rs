@@ -81,6 +81,8 @@ pub(crate) struct Serving {
     pub(super) finder: Finder,
     pub(super) certificates: Arc<Certificates>,
     pub(super) clocks: Arc<Clocks>,
+    /// Held while keys are measured, which loads the servers.
+    pub(super) measuring: Arc<tokio::sync::Mutex<()>>,
     pub(super) upgrade: Arc<Upgrade>,
     pub(super) backups: Arc<Backups>,
     pub(super) libraries: Arc<Libraries>,
@@ -250,6 +252,7 @@ impl Services {
             runs: 0,
         }));
         let serving = Serving {
+            measuring: Arc::default(),
             certificates,
             clocks,
             node,

@@ -8,16 +8,19 @@ use crate::auth::Guard;
 
 /// The calls of `admin.proto` that a read-only login may make. They change nothing, and cost
 /// little.
-const READS: [&str; 21] = [
+const READS: [&str; 24] = [
+    "EstimateMemory",
     "FindProxies",
     "GetBackups",
     "GetHistory",
+    "GetLocalView",
     "GetMembers",
     "GetMoves",
     "GetPlacement",
     "GetServer",
     "GetSettings",
     "GetShape",
+    "GetSlowLog",
     "GetStandby",
     "GetStatus",
     "ListBackups",

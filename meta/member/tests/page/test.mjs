@@ -14,13 +14,14 @@ import {
   callMember, endAll, eventually, firstLine, folder, freePort, go, keepsNobodyOut, launchBrowser,
   listens, loadtest, open, press, request, running, slotsOn, start, step, told,
 } from './harness.mjs';
+import { showKeys } from './keys.mjs';
 import { lifeOfProduct } from './life.mjs';
 
 const pictures = process.env.CODIS_PAGE_PICTURES;
 const all = Boolean(process.env.CODIS_PAGE_ALL);
 const small = process.env.CODIS_TEST_SIZE === 'small';
 const PASSWORD = 'a long password';
-const VIEWS = ['overview', 'slots', 'groups', 'proxies', 'members', 'settings', 'history'];
+const VIEWS = ['overview', 'slots', 'groups', 'proxies', 'keys', 'members', 'settings', 'history'];
 
 /** Starts members with a password: `{ id, address, child }` each. */
 async function startMembers(count) {
@@ -102,6 +103,7 @@ async function promote(page, cluster) {
 async function saveSetting(page) {
   await go(page, 'Settings');
   await page.getByLabel('barrier_deadline', { exact: true }).fill('3s');
+  assert.equal(await page.getByLabel('migration_method').count(), 0, 'it has no effect');
   await press(page, 'Save');
   await told(page, 'The settings are saved.');
   await go(page, 'History');
@@ -111,13 +113,14 @@ async function saveSetting(page) {
 
 /** Sends requests for one key until the page shows it, together with the client. */
 async function findHotKey(page, cluster) {
-  await go(page, 'Proxies');
+  await go(page, 'Keys');
   const { host, port } = /(?<host>.*):(?<port>\d+)/.exec(cluster.proxies[0].address).groups;
   const client = connect({ host, port });
   client.resume();
   client.write('CLIENT SETNAME busy\r\n');
   const asking = setInterval(() => client.write('GET hot:key\r\n'.repeat(500)), 20);
   await page.locator('section', { hasText: 'Hot keys' }).getByText('hot:key').first().waitFor();
+  await go(page, 'Proxies');
   await page
     .locator('section', { hasText: 'Clients with the most traffic' })
     .getByText('busy (127.0.0.1')
@@ -586,6 +589,7 @@ async function test(browser) {
     await step('a plan evens the groups out', () => rebalance(page));
     await step('a replica becomes the master', () => promote(page, cluster));
     await step('a setting is saved, and the history names who did it', () => saveSetting(page));
+    await step('key names with markup stay text', () => showKeys(page, cluster));
     if (small) return checkAccess(page, 'light', ['groups']);
     await step('a hot key and a busy client are shown', () => findHotKey(page, cluster));
     await step('problems are translated', () => translate(browser, cluster.members));

@@ -134,6 +134,22 @@ impl Operations for FakeServers {
         samples.get(addr).cloned().ok_or_else(|| silent(addr))
     }
 
+    async fn key_usage(
+        &self,
+        addr: &str,
+        _: codis_reconcile::moves::KeyChoice<'_>,
+    ) -> OperationResult<codis_reconcile::moves::KeyUsage> {
+        Err(silent(addr))
+    }
+
+    async fn read(
+        &self,
+        addr: &str,
+        _: Vec<codis_client::Request>,
+    ) -> OperationResult<Vec<codis_client::Value>> {
+        Err(silent(addr))
+    }
+
     fn sentinels(&self) -> Arc<BTreeMap<String, api::Sentinel>> {
         Arc::clone(&self.sentinels.lock())
     }

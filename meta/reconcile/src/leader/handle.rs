@@ -225,6 +225,20 @@ impl Operations for Reconciler {
         sampled.map_err(|why| OperationError::NotScanned("read the keys", addr.into(), why))
     }
 
+    async fn key_usage(&self, addr: &str, choice: moves::KeyChoice<'_>) -> Result<moves::KeyUsage> {
+        let Context { dialer, servers, .. } = &*self.context;
+        Ok(moves::key_usage(dialer, (addr, &servers.password), choice).await?)
+    }
+
+    async fn read(
+        &self,
+        addr: &str,
+        requests: Vec<codis_client::Request>,
+    ) -> Result<Vec<codis_client::Value>> {
+        let Context { dialer, servers, .. } = &*self.context;
+        Ok(moves::read(dialer, (addr, &servers.password), requests).await?)
+    }
+
     fn sentinels(&self) -> Arc<BTreeMap<String, api::Sentinel>> {
         Arc::clone(&self.context.sentinels.lock())
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use codis_client::{Request, Value};
 use codis_problems::{Problem, Reason};
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
@@ -13,7 +14,7 @@ use codis_service::names::Names;
 
 use super::error::OperationResult as Result;
 use super::member::Lost;
-use crate::moves::{KeySample, Memory, SlotWeight, Verdicts};
+use crate::moves::{KeyChoice, KeySample, KeyUsage, Memory, SlotWeight, Verdicts};
 use crate::standby::{Journal, Upstream};
 use crate::{Fit, Observation, Polled, Reset, SentinelSeen};
 
@@ -131,6 +132,12 @@ pub trait Operations: Send + Sync + 'static {
 
     /// Reads a representative sample of the keys in each database of a master.
     async fn sample(&self, addr: &str) -> Result<Vec<KeySample>>;
+
+    /// Estimates what the keys of a master or a replica use, by database and pattern.
+    async fn key_usage(&self, addr: &str, choice: KeyChoice<'_>) -> Result<KeyUsage>;
+
+    /// Sends requests that change nothing to a server. Any member can do this.
+    async fn read(&self, addr: &str, requests: Vec<Request>) -> Result<Vec<Value>>;
 
     /// What each sentinel watches, and its problems, by address.
     fn sentinels(&self) -> Arc<BTreeMap<String, api::Sentinel>>;

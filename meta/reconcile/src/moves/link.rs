@@ -139,6 +139,15 @@ pub(super) async fn visit<N: Net>(
     Ok(link)
 }
 
+/// Connects to a server of any role only to read, with the abilities of an old one.
+pub(super) async fn visit_any<N: Net>(
+    net: &N,
+    address: &str,
+    password: &str,
+) -> Result<Link<N::Connection>, Trouble> {
+    connect(net, (address, password), REPLICA_VISITOR).await
+}
+
 /// Connects to the process that the state knows as a replica, only to read its settings.
 pub(super) async fn visit_replica<N: Net>(
     net: &N,
@@ -318,7 +327,7 @@ impl<C: Connection> Link<C> {
     }
 
     /// Asks what the server can do. Refuses one that lacks a command needed for moves.
-    async fn abilities(&mut self) -> Result<Abilities, Trouble> {
+    pub(super) async fn abilities(&mut self) -> Result<Abilities, Trouble> {
         let answer = self.all_well(vec![Abilities::question()]).await?.pop();
         Abilities::read(answer).map_err(|command| unfit!(self, CommandMissing { command }))
     }

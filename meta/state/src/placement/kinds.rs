@@ -77,6 +77,16 @@ fn head_len(key: &[u8]) -> usize {
     end.map_or(if name.len() < key.len() { name.len() } else { 0 }, |end| end + 1)
 }
 
+/// The prefix that a key seems to share with the other keys of its program, and the longer one that
+/// it shares with those of its use: `app:` and `app:user:` for `app:user:42`.
+#[must_use]
+pub fn prefixes(key: &[u8]) -> [&[u8]; 2] {
+    let last = |fits: fn(u8) -> bool| (1..key.len()).rfind(|end| fits(key[*end]));
+    let last_field = || last(|byte| byte == b':').or_else(|| last(is_separator));
+    let end = id_start(key).or_else(|| Some(last_field()? + 1)).unwrap_or(0).min(PATTERN_BYTES_MAX);
+    [&key[..head_len(key).min(end)], &key[..end]]
+}
+
 /// The keys of a kind for people, such as `lock:* job:*`.
 #[must_use]
 pub fn pattern_of_kind(kind: &CrossSlot) -> String {
@@ -160,6 +170,20 @@ mod tests {
         assert_eq!(stem(&["a", "b"]), b"");
         assert_eq!(stem(&[":a", ":b"]), b"", "nothing is in front of it");
         assert_eq!(stem::<&str>(&[]), b"");
+    }
+
+    #[test]
+    fn a_key_has_the_prefix_of_its_program_and_that_of_its_use() {
+        for (key, expected) in [
+            ("app:user:42:cart", ["app:", "app:user:"]),
+            ("user:john_doe", ["user:", "user:"]),
+            ("job-log-today", ["job-", "job-log-"]),
+            ("user1234", ["user", "user"]),
+            ("config", ["", ""]),
+            (UUID, ["", ""]),
+        ] {
+            assert_eq!(prefixes(key.as_bytes()), expected.map(str::as_bytes), "{key}");
+        }
     }
 
     #[test]

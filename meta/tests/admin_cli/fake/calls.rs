@@ -67,6 +67,27 @@ impl Admin for Fake {
         self.read("list_operations", &request, |_| pb::Operations::default())
     }
 
+    async fn get_slow_log(
+        &self,
+        _: Request<pb::GetSlowLogRequest>,
+    ) -> Result<Response<pb::SlowLog>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn estimate_memory(
+        &self,
+        _: Request<pb::EstimateMemoryRequest>,
+    ) -> Result<Response<pb::MemoryEstimate>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
+    async fn get_local_view(
+        &self,
+        _: Request<pb::GetLocalViewRequest>,
+    ) -> Result<Response<pb::LocalView>, Status> {
+        Err(Status::unimplemented("it is tested with real servers"))
+    }
+
     async fn check_maintenance(
         &self,
         _: Request<pb::CheckMaintenanceRequest>,

@@ -19,6 +19,8 @@ mod deprecated;
 mod groups;
 mod history;
 mod indexes;
+mod key_memory;
+mod local_view;
 mod maintenance;
 mod members;
 mod misplaced;
@@ -40,6 +42,7 @@ pub(crate) mod server_settings;
 pub(super) mod settings;
 mod shape;
 mod slots;
+mod slow_log;
 mod standby;
 pub(crate) mod status;
 pub(crate) mod sync;
@@ -139,6 +142,10 @@ calls! {
     watch(api::WatchRequest) -> BoxStream<api::WatchEvent> = here(watch::watch);
     get_history(api::GetHistoryRequest) -> api::History = here(history::list);
     list_operations(api::ListOperationsRequest) -> api::Operations = on_leader(operations::list);
+    get_slow_log(api::GetSlowLogRequest) -> api::SlowLog = on_leader(slow_log::get);
+    estimate_memory(api::EstimateMemoryRequest) -> api::MemoryEstimate =
+        on_leader(key_memory::estimate);
+    get_local_view(api::GetLocalViewRequest) -> api::LocalView = here(local_view::get);
     change_import(api::ChangeImportRequest) -> api::Changed = on_leader(operations::change_import);
     check_maintenance(api::CheckMaintenanceRequest) -> api::MaintenanceCheck =
         on_leader(maintenance::check);

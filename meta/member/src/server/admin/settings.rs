@@ -93,11 +93,12 @@ pub(super) async fn list(
     serving: &Serving,
     _: Request<api::GetSettingsRequest>,
 ) -> Result<api::Settings, Status> {
-    let settings = |data: &pb::State| api::Settings {
-        settings: SPECS.iter().map(|spec| setting(data, spec)).collect(),
-        servers: data.server_settings.clone(),
-    };
-    Ok(serving.node.read(move |state| settings(state.data())).await?)
+    Ok(serving.node.read(|state| all(state.data())).await?)
+}
+
+pub(super) fn all(data: &pb::State) -> api::Settings {
+    let settings = SPECS.iter().map(|spec| setting(data, spec)).collect();
+    api::Settings { settings, servers: data.server_settings.clone() }
 }
 
 fn setting(data: &pb::State, spec: &Spec) -> api::Setting {

@@ -33,6 +33,18 @@ pub(super) fn groups(data: &pb::State, facts: &Facts, troubles: &[Problem]) -> V
     data.groups.values().map(one).collect()
 }
 
+/// The servers of every group, without a diagnosis.
+pub(super) fn listed_groups(data: &pb::State, facts: &Facts) -> Vec<api::Group> {
+    let one = |group: &pb::Group| api::Group {
+        gid: group.id,
+        slots: data.slots.iter().filter(|slot| slot.group == group.id).count() as u32,
+        promotion: group.promotion.clone(),
+        servers: group.servers.iter().map(|one| server(one, facts)).collect(),
+        ..api::Group::default()
+    };
+    data.groups.values().map(one).collect()
+}
+
 fn group(group: &pb::Group, slots: u32, facts: &Facts, syncs: &problems::Syncs<'_>) -> api::Group {
     let servers: Vec<api::Server> =
         group.servers.iter().map(|server| self::server(server, facts)).collect();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use codis_problems::{Phrase, english, recognised};
 use codis_proto::admin::v1 as api;
-use codis_proto::link::v1::{BigKey, BusyClient, HotKey, SlowRequest};
+use codis_proto::link::v1::{BigKey, BusyClient, HotKey};
 use codis_proto::meta::v1 as pb;
 use pb::promotion;
 use serde_json::{Map, Value, json};
@@ -31,9 +31,6 @@ const OWN_LOOKUPS_PER_S: u64 = 30;
 
 /// A hit rate with a larger error than this, in percentage points, is not shown.
 const HIT_ERROR_MAX: u64 = 10;
-
-/// How many slow requests are shown, of all proxies together.
-const SLOW_MAX: usize = 30;
 
 /// How many hot keys, big keys and busy clients are shown, of all proxies together.
 const BUSIEST_MAX: usize = 20;
@@ -82,7 +79,6 @@ pub(super) fn of(status: &api::Status, meter: &Meter) -> Value {
         ("spares", status.spares.iter().map(spare).collect()),
         ("survival", status.survival.as_ref().map_or(Value::Null, survival)),
         ("commands", commands(&meter.all())),
-        ("slow", slow(proxies)),
         ("hot_keys", hot_keys(proxies)),
         ("big_keys", big_keys(proxies)),
         ("busy_clients", busy_clients(proxies)),
@@ -359,27 +355,6 @@ fn members(members: &api::Members) -> Value {
     ])
 }
 
-/// The newest slow requests of all proxies.
-fn slow(proxies: &[api::Proxy]) -> Value {
-    let of = |proxy: &'_ api::Proxy| {
-        let at = proxy.model.as_ref().map_or("", |model| model.proxy_addr.as_str()).to_owned();
-        let stats = proxy.stats.iter();
-        stats
-            .flat_map(|stats| &stats.slow)
-            .cloned()
-            .map(|slow| (at.clone(), slow))
-            .collect::<Vec<_>>()
-    };
-    let mut all: Vec<(String, SlowRequest)> = proxies.iter().flat_map(of).collect();
-    all.sort_by_key(|(_, slow)| std::cmp::Reverse((slow.unix_time_s, slow.duration_us)));
-    all.truncate(SLOW_MAX);
-    let one = |(proxy, slow): (String, SlowRequest)| {
-        let SlowRequest { unix_time_s, duration_us, request, client, name, server, .. } = slow;
-        json!([unix_time_s, duration_us, request, client, name, server, proxy])
-    };
-    all.into_iter().map(one).collect()
-}
-
 fn hot_keys(proxies: &[api::Proxy]) -> Value {
     let all = load::present(proxies).flat_map(|(stats, _)| &stats.hot_keys);
     let one = |hot: HotKey| {
@@ -387,7 +362,8 @@ fn hot_keys(proxies: &[api::Proxy]) -> Value {
             hot.database,
             load::shown(&hot.key, KEY_CHARS_MAX),
             rounded(hot.ops_per_s),
-            hot.server
+            hot.server,
+            hot.ops_per_s_error.map_or(-1, |error| rounded(error) as i64)
         ])
     };
     load::hot_keys(all, BUSIEST_MAX).into_iter().map(one).collect()

@@ -137,11 +137,11 @@ impl Monitors {
     /// Shows a request that has run.
     pub(crate) fn show_to_monitors(&mut self, core: &mut Core, call: Call<'_>, database: u16) {
         let Call { session, id, request } = call;
-        let hidden = command::Flags::of(&[command::Flags::ADMIN, command::Flags::SKIP_MONITOR]);
         let Some(target) = core.sessions.get(session) else { return };
-        // A queued request was shown when it was queued.
+        // A queued request was shown when it was queued. Scripts have the flag `skip_monitor` only
+        // because Redis shows them before they run.
         if !self.on
-            || id.command().flags.intersects(hidden)
+            || id.command().flags.intersects(command::Flags::ADMIN)
             || target.flags.contains(Flags::REPLAYING)
         {
             return;

@@ -34,8 +34,8 @@ macro_rules! scripts {
 const SCRIPTS: &[(&str, &str)] = &scripts! {
     "live.js" "api.js" "dom.js" "words.js" "format.js" "dialogs.js" "tables.js" "polled.js"
     "charts.js" "lookup.js" "memory.js" "slots.js" "groups.js" "spares.js" "shape.js" "problems.js"
-    "overview.js" "placement.js" "proxies.js" "members.js" "timeline.js" "backups.js" "settings.js"
-    "users.js" "history.js" "main.js"
+    "overview.js" "placement.js" "keys.js" "proxies.js" "members.js" "timeline.js" "backups.js"
+    "settings.js" "users.js" "history.js" "main.js"
 };
 
 /// A file, ready to be sent.

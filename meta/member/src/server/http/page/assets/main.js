@@ -6,6 +6,7 @@ import { ask, field, reason, redrawDialogs, tell } from './dialogs.js';
 import { h, update } from './dom.js';
 import { groupsView } from './groups.js';
 import { historyView } from './history.js';
+import { keysView } from './keys.js';
 import { follow, product, refusal, stream } from './live.js';
 import { membersView } from './members.js';
 import { overview } from './overview.js';
@@ -24,6 +25,7 @@ const VIEWS = {
   groups: [() => t('Groups'), groupsView],
   placement: [() => t('Placement'), placementView],
   proxies: [() => t('Proxies'), proxiesView],
+  keys: [() => t('Keys'), keysView],
   users: [() => t('Users'), usersView],
   members: [() => t('Members'), membersView],
   backups: [() => t('Backups'), backupsView],

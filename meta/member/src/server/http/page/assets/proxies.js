@@ -1,14 +1,14 @@
-// The proxies with their load, and what they report about their traffic: hot and big keys, busy
-// clients, slow requests.
+// The proxies with their load, the commands, and the busy clients.
 
 import { askMember, change } from './api.js';
 import { bar } from './charts.js';
 import { ask, changer, report } from './dialogs.js';
 import { h } from './dom.js';
-import { bytes, count, micros, moment, span, whole } from './format.js';
+import { bytes, count, micros, span, whole } from './format.js';
 import { stateBadge } from './groups.js';
+import { clientName, code, traffic } from './keys.js';
 import { product, proxies } from './live.js';
-import { cells, table } from './tables.js';
+import { cells } from './tables.js';
 import { t } from './words.js';
 
 /** How many proxies are drawn; the filter finds the others. */
@@ -70,42 +70,12 @@ function proxyRow([token, proxy]) {
     ]));
 }
 
-/** A table of what the proxies report about their traffic. */
-const traffic = (title, columns, rows, none) =>
-  h('section', { class: 'panel' }, h('h2', {}, title), table(columns, rows, none));
-
-const clientName = (client, name) => (name ? `${name} (${client})` : client);
-
-const code = (text) => h('code', { class: 'cut' }, text);
-
-function slowLog() {
-  return traffic(t('Slow requests of all proxies'),
-    [t('When'), t('Took'), t('Request'), t('Client'), t('Server'), t('Proxy')],
-    (product.slow ?? []).map(([at, us, request, client, name, server, proxy]) =>
-      [moment(at * 1000), micros(us), code(request), clientName(client, name), server, proxy]),
-    t('None. A request is slow if it takes longer than slowlog_log_slower_than of its proxy.'));
-}
-
 function commandRates() {
   return traffic(t('Requests per command'),
     [t('Command'), t('Requests/s'), t('Errors/s'), t('Mean latency')],
     (product.commands ?? []).map(([name, calls, errors, us]) =>
       [code(name), count(calls), count(errors), micros(us)]),
     t('None'));
-}
-
-function hotKeys() {
-  return traffic(t('Hot keys'), [t('Key'), t('Requests/s'), t('Database'), t('Server')],
-    (product.hot_keys ?? []).map(([database, key, ops, server]) =>
-        [code(key), count(ops), whole(database), server]),
-    t('None. No key gets a noticeable share of the requests.'));
-}
-
-function bigKeys() {
-  return traffic(t('Big keys'), [t('Key'), t('Memory'), t('Database'), t('Server')],
-    (product.big_keys ?? []).map(([database, key, size, server]) =>
-        [code(key), bytes(size), whole(database), server]),
-    t('None among the keys that were used in the last minutes.'));
 }
 
 function clients() {
@@ -141,8 +111,6 @@ export function proxiesView(redraw) {
       meant.length > PROXIES_MAX
         && h('p', { class: 'soft' }, t('{0} more proxies.', meant.length - PROXIES_MAX))),
     commandRates(),
-    h('div', { class: 'cards' }, hotKeys(), bigKeys()),
     clients(),
-    slowLog(),
   ];
 }
