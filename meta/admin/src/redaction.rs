@@ -22,7 +22,10 @@ const ARGUMENTS: &str = "address addresses bytes count database epoch first foll
     holder holder_tick id ids last limit loss machine machines master max member min ms needed \
     offset order other other_group percent previous release role room seconds sentinel server \
     servers setting settings size slots successor target term tick time total used values version \
-    wanted zone";
+    wanted zone client code user users";
+
+const ERROR_CODES: &str = "BUSY BUSYGROUP BUSYKEY ERR EXECABORT LOADING MASTERDOWN MISCONF NOAUTH \
+    NOGROUP NOPERM NOREPLICAS NOSCRIPT OOM READONLY UNBLOCKED WRONGPASS WRONGTYPE";
 
 fn is_in(names: &str, name: &str) -> bool {
     names.split(' ').any(|listed| listed == name)
@@ -45,7 +48,7 @@ fn field(name: &str, value: Value) -> Option<Value> {
         Value::Array(items) => items.into_iter().filter_map(|item| field(name, item)).collect(),
         Value::Object(mut fields) if name == "info" => {
             // A script can make an error code of anything.
-            let is_code = |code: &str| code.bytes().all(|byte| byte.is_ascii_uppercase());
+            let is_code = |code: &str| is_in(ERROR_CODES, code);
             fields.retain(|name, _| name.strip_prefix("errorstat_").is_none_or(is_code));
             fields.into()
         }
@@ -99,10 +102,10 @@ mod tests {
             "problems": [codis_member::json::of_problem(&problem)],
             "failure": reason.to_string(),
             "unknown": "mine",
-            "info": { "used_memory": "7", "errorstat_ERR": "count=1", "errorstat_mine": "count=1" },
+            "info": { "used_memory": "7", "errorstat_ERR": "count=1", "errorstat_MINE": "count=1" },
         });
         let shown = redacted(reply);
-        assert!(!shown.to_string().contains("mine"), "{shown}");
+        assert!(!shown.to_string().to_lowercase().contains("mine"), "{shown}");
         let text = shown["problems"][0]["text"].to_string();
         assert!(text.contains("master b:1 of group 2 does not answer (a:1 "), "{text}");
         assert_eq!(shown["info"], json!({ "used_memory": "7", "errorstat_ERR": "count=1" }));

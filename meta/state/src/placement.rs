@@ -22,7 +22,9 @@ use codis_conventions::slots::{self, SLOT_COUNT, hash_tag};
 use codis_proto::meta::v1 as pb;
 
 pub use advice::{Advice, Suggestion, advise, is_cured, joins, slots_of, suggest};
-pub use kinds::{fails, is_same_kind, merge, merged, pattern_of_kind, prefixes, stem};
+pub use kinds::{
+    fails, is_same_kind, merge, merged, parent_prefix, pattern_of_kind, prefix_of, stem,
+};
 pub use programs::{Program, programs};
 pub use shadows::{replaced_by, shadow_note, shadowing};
 

@@ -211,7 +211,7 @@ pub mod slow_log {
 pub struct EstimateMemoryRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemoryEstimate {
-    /// The largest first, at most 1,000. A key counts for the longest pattern that it matches.
+    /// The largest first. A key counts for the longest pattern that it matches.
     #[prost(message, repeated, tag = "1")]
     pub patterns: ::prost::alloc::vec::Vec<memory_estimate::Usage>,
     /// The sum for each database, with the pattern "\*".

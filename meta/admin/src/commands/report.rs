@@ -31,6 +31,15 @@ fn as_json(name: &str, message: &impl Message) -> Result<Value, Failure> {
     value.map_err(|error| Failure::Said(error.to_string()))
 }
 
+/// Without a leader, most fields are not filled in. Unknown is not zero.
+fn drop_defaults(value: &mut Value) {
+    value.as_array_mut().into_iter().flatten().for_each(drop_defaults);
+    if let Some(fields) = value.as_object_mut() {
+        fields.values_mut().for_each(drop_defaults);
+        fields.retain(|_, field| ![json!(0), json!(false), json!([])].contains(field));
+    }
+}
+
 impl Report {
     /// The reply of a call; `None` if that has failed.
     fn reply<T>(&mut self, part: &str, reply: Result<T, ClientError>) -> Option<T> {
@@ -94,6 +103,7 @@ impl Session {
         report.add("members", views.collect::<Result<_, _>>()?);
 
         let status = self.client.call(api::GetStatusRequest::default(), Api::get_status).await;
+        let has_leader = status.is_ok();
         let view = if let Some(status) = report.reply("leader's status", status) {
             let settings = self.client.call(api::GetSettingsRequest {}, Api::get_settings).await;
             api::LocalView { status: Some(status), settings: report.reply("settings", settings) }
@@ -103,7 +113,11 @@ impl Session {
             report.reply("servers and the settings", view.await).unwrap_or_default()
         };
         if let Some(status) = &view.status {
-            report.add("status", redacted(as_json("Status", status)?));
+            let mut status = redacted(as_json("Status", status)?);
+            if !has_leader {
+                drop_defaults(&mut status);
+            }
+            report.add("status", status);
         }
         if let Some(api::Settings { settings, servers }) = view.settings {
             let product = Map::from_iter(settings.into_iter().map(|it| (it.name, it.value.into())));

@@ -6,12 +6,14 @@ use api::memory_estimate::Usage;
 use api::slow_log::Entry;
 use codis_conventions::text::count;
 use codis_import::printable;
-use codis_member::clock::time_text;
-use codis_member::load::cut;
+use codis_member::clock::{recent_text, time_text};
+use codis_member::load::{self, cut};
 use codis_proto::admin::v1 as api;
+use codis_service::clock::own_unix_ms;
 
-/// How many characters of a request are shown in the table.
+/// How many characters of a request, and of each argument, are shown in the table.
 const REQUEST_CHARS_MAX: usize = 48;
+const WORD_CHARS_MAX: usize = 24;
 
 pub(crate) fn slow_log(log: &api::SlowLog) -> String {
     let mut table = table(["time", "ran", "waited", "request", "server", "sent by"]);
@@ -24,11 +26,15 @@ pub(crate) fn slow_log(log: &api::SlowLog) -> String {
             Some(_) => time(entry.wait_us, "> "),
             None => format!("up to {}", time(entry.wait_us, "")),
         };
-        let mut request = cut(entry.request.clone(), REQUEST_CHARS_MAX);
+        // The text of a script would hide its keys.
+        let words =
+            load::arguments(&entry.request).map(|word| cut(word.to_owned(), WORD_CHARS_MAX));
+        let mut request = cut(Vec::from_iter(words).join(" "), REQUEST_CHARS_MAX);
         if entry.others > 0 {
             request.push_str(&format!(" (and {} more)", entry.others));
         }
-        let (at, ran) = (time_text(entry.unix_time_s * 1000), time(entry.run_us, "< "));
+        let (at, ran) =
+            (recent_text(entry.unix_time_s * 1000, own_unix_ms()), time(entry.run_us, "< "));
         table.add_row([at, ran, waited, request, entry.server.clone(), sender(entry)]);
     }
     let mut lines = Vec::from_iter(log.longest.iter().map(|entry| {
@@ -50,6 +56,7 @@ fn sender(Entry { user, client, name, proxy, is_own, .. }: &Entry) -> String {
     let name = if name.is_empty() { String::new() } else { format!(" ({name})") };
     printable(&match (&**user, &**client) {
         _ if *is_own => "Codis itself".to_owned(),
+        (_, "lua") => "a script".to_owned(),
         (_, "") if proxy.is_empty() => "an unknown client".to_owned(),
         (_, "") => format!("a client of proxy {proxy}"),
         _ if proxy.is_empty() => format!("{client}{name}, directly"),
@@ -95,6 +102,7 @@ pub(crate) fn key_memory(found: &api::MemoryEstimate, shown: usize) -> String {
     lines.push(
         "Errors hold 19 times out of 20, unless the sample has missed a few huge keys.".into(),
     );
+    lines.push("A key counts for its longest pattern, so * has the rest.".into());
     let [keys, used] = [total, found.used_memory_bytes].map(bytes);
     lines.push(format!("The keys have {keys}. With tables and buffers, these servers use {used}."));
     super::noted(&lines.join("\n"), &found.notes)

@@ -146,6 +146,17 @@ pub fn shown_request(args: &[Vec<u8>]) -> String {
     cut(words.join(" "), REQUEST_CHARS_MAX)
 }
 
+/// The arguments in the text of [`shown_request`], with their quotes.
+pub fn arguments(request: &str) -> impl Iterator<Item = &str> {
+    let (mut is_quoted, mut is_escaped, mut is_first) = (false, false, true);
+    request.split(move |letter| {
+        let ends = letter == ' ' && !is_quoted;
+        is_quoted ^= letter == '"' && !is_escaped && (is_first || is_quoted);
+        (is_escaped, is_first) = (is_quoted && letter == '\\' && !is_escaped, ends);
+        ends
+    })
+}
+
 /// The requests of clients per second that each server gets, by its address. Its own figure would
 /// include those of Codis. `None` if a proxy of an older release does not report them.
 #[must_use]

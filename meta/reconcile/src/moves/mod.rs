@@ -94,7 +94,7 @@ pub(super) use exclusion::Moment;
 pub(super) use exclusion::Shut;
 pub(super) use link::older_mover;
 pub use memory::{Evicts, Memory, Ranks};
-pub use patterns::{Estimate, KeyChoice, KeyUsage, PatternUsage};
+pub use patterns::{Estimate, KeyChoice, KeyFigures, KeyUsage};
 pub(super) use patterns::{key_usage, read};
 pub use verdicts::Verdicts;
 pub use weigh::{KeySample, SlotWeight};

@@ -1,16 +1,16 @@
 //! Estimates the memory that a server's keys use, by database and pattern.
 //!
 //! SCAN returns keys in the order of their hashes, so its first keys are a random sample. Names are
-//! cheap, so many are read, which finds patterns with few but large keys. Only the first keys of
-//! each pattern are measured.
+//! cheap, so many are read. A part of these keys is measured, and a larger part of each rare
+//! prefix, whose keys may be large. Each measured key counts for as many as it was chosen from.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use codis_client::{Connection, Net, Request, Value};
-use codis_conventions::info::Database;
+use codis_conventions::info::{Database, Info};
 use codis_problems::Reason;
-use codis_state::placement::{Placement, prefixes};
+use codis_state::placement::{Placement, prefix_of};
 use tokio::time::Instant;
 
 use super::link::{self, Link};
@@ -24,19 +24,16 @@ const SCAN_COUNT: usize = 1000;
 /// After this time, the names that have been read stand for all.
 const SCAN_MAX: Duration = Duration::from_secs(3);
 
-/// One name in this many is measured at most: for one pattern, and for all together.
-const OF_PATTERN_ONE_IN: u64 = 50;
-const OF_ALL_ONE_IN: u64 = 10;
+/// Of the names that may be read, one in this many is measured, and at most as many again for their
+/// rare prefixes.
+const MEASURED_ONE_IN: u64 = 10;
 
-/// So many keys of each pattern are measured in any case.
-const MEASURED_MIN: u64 = 30;
+/// A prefix is rare while it has at most one in this many of the names that may be read.
+const RARE_ONE_IN: u64 = 2000;
 
-/// How many keys of a pattern are asked for their time to live. Servers count these as hits.
-const TIMED_MAX: u64 = 400;
-
-/// A program with more patterns has ids that look like names. A database with more has no programs.
-const OF_PROGRAM_MAX: usize = 64;
-const PATTERNS_MAX: usize = 4096;
+/// How many prefixes are counted: so many that an id follows, and as many others. Those may be
+/// names of people, and have a key each.
+const PREFIXES_MAX: usize = 4096;
 
 /// A figure from a sample.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -53,30 +50,20 @@ impl std::ops::AddAssign for Estimate {
     }
 }
 
-/// The keys with one prefix in a database.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct PatternUsage {
-    /// The database.
-    pub database: u32,
-    /// The prefix of their program.
-    pub program: Vec<u8>,
-    /// Their own prefix, which begins with that.
-    pub prefix: Vec<u8>,
-    /// Their program has too many patterns to tell them apart.
-    pub is_crowded: bool,
-    /// Their number, their bytes, and the number of those without a time to live.
-    pub figures: [Estimate; 3],
-}
+/// The number of some keys, their bytes, and the number of those without a time to live.
+pub type KeyFigures = [Estimate; 3];
 
 /// What the keys of a server use.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct KeyUsage {
-    /// In no particular order.
-    pub patterns: Vec<PatternUsage>,
+    /// By database and prefix.
+    pub prefixes: BTreeMap<(u32, Vec<u8>), KeyFigures>,
     /// How many names were read.
     pub keys_read: u64,
     /// How many keys were measured.
     pub keys_measured: u64,
+    /// The server's `used_memory`.
+    pub used_bytes: u64,
 }
 
 /// Which keys of a server count, and how many are read.
@@ -90,68 +77,36 @@ pub struct KeyChoice<'a> {
     pub names_max: u64,
 }
 
-/// The number, the sum and the sum of squares of some values.
-#[derive(Debug, Clone, Copy, Default)]
-struct Moments([f64; 3]);
-
-impl Moments {
-    fn add(&mut self, value: f64) {
-        let [count, sum, squares] = self.0;
-        self.0 = [count + 1.0, sum + value, squares + value * value];
-    }
-
-    /// The sum over all keys, if these values are of some of them.
-    fn total(self, keys: Estimate) -> Estimate {
-        let [count, sum, squares] = self.0;
-        let mean = sum / count.max(1.0);
-        // One value says nothing about the others.
-        let spread = if count > 1.0 { (squares - sum * mean) / (count - 1.0) } else { squares };
-        let of_mean = (1.0 / count.max(1.0) - 1.0 / keys.value).max(0.0) * spread.max(0.0);
-        let variance = keys.value.powi(2) * of_mean + mean.powi(2) * keys.variance;
-        Estimate { value: keys.value * mean, variance }
-    }
-}
-
+/// Chooses the keys that are measured.
 #[derive(Debug, Default)]
-struct Tally {
-    usage: PatternUsage,
-    seen: u64,
-    bytes: Moments,
-    lasting: Moments,
+struct Chooser {
+    /// The part of all keys that is chosen.
+    share: f64,
+    /// Up to this many keys of a prefix are all chosen, while `extra_max` lasts.
+    rare_max: f64,
+    extra_max: f64,
+    /// How many keys each prefix has had, by whether an id follows it.
+    counts: [HashMap<Vec<u8>, u64>; 2],
+    phase: u64,
 }
 
-/// The patterns of a database.
-#[derive(Debug, Default)]
-struct Tallies {
-    all: Vec<Tally>,
-    places: HashMap<Vec<u8>, usize>,
-    /// How many patterns each program has.
-    programs: HashMap<Vec<u8>, usize>,
-}
-
-impl Tallies {
-    /// The place of a key's pattern.
-    fn place_of(&mut self, key: &[u8]) -> usize {
-        let [mut program, mut prefix] = prefixes(key);
-        if let Some(place) = self.places.get(prefix) {
-            return *place;
+impl Chooser {
+    /// For how many keys this one counts, if it is chosen.
+    fn weight(&mut self, key: &[u8]) -> Option<f64> {
+        let (prefix, has_id) = prefix_of(key);
+        let counts = &mut self.counts[usize::from(has_id)];
+        if counts.len() < PREFIXES_MAX && !counts.contains_key(prefix) {
+            counts.insert(prefix.to_vec(), 0);
         }
-        let is_crowded = self.programs.get(program).is_some_and(|count| *count >= OF_PROGRAM_MAX);
-        if is_crowded {
-            prefix = program;
+        let mut chance = self.share;
+        if let Some(count) = counts.get_mut(prefix).filter(|_| self.extra_max > 0.0) {
+            *count += 1;
+            chance = chance.max(self.rare_max / *count as f64).min(1.0);
+            self.extra_max -= chance - self.share;
         }
-        if self.all.len() >= PATTERNS_MAX && !self.places.contains_key(prefix) {
-            (program, prefix) = (b"", b"");
-        }
-        let place = *self.places.entry(prefix.to_vec()).or_insert(self.all.len());
-        if place == self.all.len() {
-            *self.programs.entry(program.to_vec()).or_default() += 1;
-            let (program, prefix) = (program.to_vec(), prefix.to_vec());
-            let usage = PatternUsage { program, prefix, ..PatternUsage::default() };
-            self.all.push(Tally { usage, ..Tally::default() });
-        }
-        self.all[place].usage.is_crowded |= is_crowded;
-        place
+        // Multiples of the golden ratio are spread evenly, and the keys come in random order.
+        self.phase = self.phase.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        (self.phase as f64 / u64::MAX as f64 <= chance).then(|| 1.0 / chance)
     }
 }
 
@@ -173,9 +128,10 @@ pub(crate) async fn key_usage<N: Net>(
 ) -> Result<KeyUsage, Reason> {
     let link = &mut link::visit_any(net, address, password).await?;
     link.abilities = link.abilities().await?;
-    let keyspace = link.info(&["keyspace"]).await?.keyspace;
+    let Info { keyspace, memory, .. } = link.info(&["memory", "keyspace"]).await?;
     let total = keyspace.values().map(|database| database.keys).sum::<u64>().max(1) as f64;
     let (mut usage, mut until) = (KeyUsage::default(), Instant::now());
+    usage.used_bytes = memory.used_bytes.unwrap_or(0);
     for database in keyspace {
         let share = database.1.keys as f64 / total;
         until += SCAN_MAX.mul_f64(share);
@@ -192,59 +148,53 @@ async fn of_database<C: Connection>(
     until: Instant,
     usage: &mut KeyUsage,
 ) -> Result<(), Trouble> {
-    let (mut walk, mut tallies) = (Walk::of_database(database), Tallies::default());
-    let (mut read, mut measured, is_mixed) = (0, 0, (1..total).contains(&expiring));
+    let measured_max = (names_max / MEASURED_ONE_IN).max(SCAN_COUNT as u64) as f64;
+    let mut chooser = Chooser {
+        share: (measured_max / total.min(names_max).max(1) as f64).min(1.0),
+        rare_max: (names_max / RARE_ONE_IN).max(10) as f64,
+        extra_max: measured_max,
+        ..Chooser::default()
+    };
+    // For each prefix and figure: the sums of weight * value, and of weight² * value² and
+    // weight * value², which give the variance.
+    let mut sums = BTreeMap::<Vec<u8>, [[f64; 3]; 3]>::new();
+    let (mut walk, mut read, is_mixed) =
+        (Walk::of_database(database), 0, (1..total).contains(&expiring));
     while read == 0 || read < names_max && Instant::now() < until {
         let Some(page) = walk.next_of(SCAN_COUNT, link, Vec::new()).await?.1 else { break };
         read += page.keys.len() as u64;
-        let (mut chosen, mut places) = (Page { database, keys: Vec::new() }, Vec::new());
-        let mut timed = Vec::new();
-        for key in page.keys {
-            if !owned[usize::from(placement.place(database, &key))] {
-                continue;
-            }
-            let place = tallies.place_of(&key);
-            let tally = &mut tallies.all[place];
-            tally.seen += 1;
-            if is_mixed && tally.seen <= TIMED_MAX {
-                timed.push((place, (database, vec![b"PTTL".to_vec(), key.clone()])));
-            }
-            let has_room =
-                tally.seen <= names_max / OF_PATTERN_ONE_IN && measured < names_max / OF_ALL_ONE_IN;
-            if has_room || tally.seen <= MEASURED_MIN {
-                measured += 1;
-                chosen.keys.push(key);
-                places.push(place);
-            }
-        }
-        let (timed, mut requests): (Vec<_>, Vec<_>) = timed.into_iter().unzip();
-        requests.extend(size_requests(link.abilities, &chosen));
+        let is_own = |key: &Vec<u8>| owned[usize::from(placement.place(database, key))];
+        let weighed = page.keys.into_iter().filter(is_own);
+        let (weights, keys): (Vec<f64>, _) =
+            weighed.filter_map(|key| Some((chooser.weight(&key)?, key))).unzip();
+        let chosen = Page { database, keys };
+        let timed = if is_mixed { &chosen.keys[..] } else { &[] };
+        let time = |key: &Vec<u8>| (database, vec![b"PTTL".to_vec(), key.clone()]);
+        let requests = timed.iter().map(time).chain(size_requests(link.abilities, &chosen));
+        let requests = Vec::from_iter(requests);
         let mut times = link.ask(requests, MEASURE_MAX).await?;
         let found = sizes(link, times.split_off(timed.len()))?;
-        // Keys that have been deleted meanwhile have neither a size nor a time.
-        for (place, bytes) in places.into_iter().zip(found) {
-            bytes.into_iter().for_each(|bytes| tallies.all[place].bytes.add(bytes as f64));
-        }
-        for (place, time) in timed.into_iter().zip(times) {
-            if let Some(time @ -1..) = time.integer() {
-                tallies.all[place].lasting.add(f64::from(time == -1));
+        usage.keys_measured += found.len() as u64;
+        for (place, (bytes, weight)) in found.into_iter().zip(weights).enumerate() {
+            // It has been deleted meanwhile.
+            let Some(bytes) = bytes else { continue };
+            let lasts = times.get(place).map_or(expiring == 0, |time| time.integer() == Some(-1));
+            let figures = sums.entry(prefix_of(&chosen.keys[place]).0.to_vec()).or_default();
+            for (sums, value) in figures.iter_mut().zip([1.0, bytes as f64, f64::from(lasts)]) {
+                let part = weight * value;
+                *sums = [sums[0] + part, sums[1] + part * part, sums[2] + part * value];
             }
         }
     }
-    let share = if walk.is_over() { 1.0 } else { (read as f64 / total as f64).min(1.0) };
-    for Tally { usage: pattern, seen, bytes, lasting } in tallies.all {
-        let value = seen as f64 / share;
-        let keys = Estimate { value, variance: value * (1.0 - share) / share };
-        let lasting = match expiring {
-            _ if is_mixed => lasting.total(keys),
-            0 => keys,
-            _ => Estimate::default(),
-        };
-        let figures = [keys, bytes.total(keys), lasting];
-        usage.patterns.push(PatternUsage { database, figures, ..pattern });
-    }
-    (usage.keys_read, usage.keys_measured) =
-        (usage.keys_read + read, usage.keys_measured + measured);
+    // The keys that were not read multiply each weight.
+    let scale = if walk.is_over() { 1.0 } else { (total as f64 / read as f64).max(1.0) };
+    let estimate = |[sum, squares, own]: [f64; 3]| Estimate {
+        value: scale * sum,
+        variance: (scale * scale * squares - scale * own).max(0.0),
+    };
+    let all = sums.into_iter().map(|(prefix, sums)| ((database, prefix), sums.map(estimate)));
+    usage.prefixes.extend(all);
+    usage.keys_read += read;
     Ok(())
 }
 
@@ -253,29 +203,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_error_of_a_total_covers_the_truth_19_times_out_of_20() {
-        let mut rng = fastrand::Rng::with_seed(1);
-        let is_covered = |_: &u32| {
-            let sizes = Vec::from_iter((0..4000).map(|_| 100.0 + 900.0 * rng.f64()));
-            let seen = Vec::from_iter(sizes.iter().filter(|_| rng.f64() < 0.1));
-            let mut measured = Moments::default();
-            seen.iter().take(100).for_each(|size| measured.add(**size));
-            let value = seen.len() as f64 / 0.1;
-            let total = measured.total(Estimate { value, variance: value * 9.0 });
-            (total.value - sizes.iter().sum::<f64>()).abs() <= 2.0 * total.variance.sqrt()
-        };
-        let covered = (0..200).filter(is_covered).count();
-        assert!((180..=198).contains(&covered), "{covered}");
-    }
-
-    #[test]
-    fn names_that_are_not_known_as_ids_do_not_make_a_pattern_each() {
-        let mut tallies = Tallies::default();
-        for number in 0..26 * 26 {
-            let name = [b'a' + (number / 26) as u8, b'g' + (number % 20) as u8].map(char::from);
-            tallies.place_of(format!("user:{}{}:cart", name[0], name[1]).as_bytes());
+    fn a_rare_prefix_is_measured_whole_among_countless_others() {
+        let mut chooser =
+            Chooser { share: 0.1, rare_max: 50.0, extra_max: 1e4, ..Chooser::default() };
+        let (mut rng, mut inboxes, mut videos) = (fastrand::Rng::with_seed(1), 0.0, Vec::new());
+        for number in 1..=100_000 {
+            let name = String::from_iter((0..6).map(|_| rng.char('g'..='z')));
+            inboxes += chooser.weight(format!("{name}:inbox").as_bytes()).unwrap_or(0.0);
+            if number % 5000 == 0 {
+                videos.push(chooser.weight(format!("video:{number}").as_bytes()));
+            }
         }
-        assert_eq!(tallies.all.len(), OF_PROGRAM_MAX + 1);
-        assert!(tallies.all[tallies.places[&b"user:"[..]]].usage.is_crowded);
+        assert!((98_000.0..102_000.0).contains(&inboxes), "{inboxes}");
+        assert_eq!(videos, [Some(1.0); 20]);
     }
 }

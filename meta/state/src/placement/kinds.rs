@@ -77,14 +77,25 @@ fn head_len(key: &[u8]) -> usize {
     end.map_or(if name.len() < key.len() { name.len() } else { 0 }, |end| end + 1)
 }
 
-/// The prefix that a key seems to share with the other keys of its program, and the longer one that
-/// it shares with those of its use: `app:` and `app:user:` for `app:user:42`.
+/// The prefix that a key seems to share with the other keys of its use, such as `app:user:` of
+/// `app:user:42`, and whether an id follows it.
 #[must_use]
-pub fn prefixes(key: &[u8]) -> [&[u8]; 2] {
-    let last = |fits: fn(u8) -> bool| (1..key.len()).rfind(|end| fits(key[*end]));
-    let last_field = || last(|byte| byte == b':').or_else(|| last(is_separator));
-    let end = id_start(key).or_else(|| Some(last_field()? + 1)).unwrap_or(0).min(PATTERN_BYTES_MAX);
-    [&key[..head_len(key).min(end)], &key[..end]]
+pub fn prefix_of(key: &[u8]) -> (&[u8], bool) {
+    // Django begins its keys with a version, as in `:1:`.
+    let version = match key {
+        [b':', b'0'..=b'9', b':', ..] => 3,
+        _ => 0,
+    };
+    let id = id_start(&key[version..]).map(|start| version + start);
+    let prefix = id.map_or_else(|| parent_prefix(key), |end| &key[..end]);
+    (&prefix[..prefix.len().min(PATTERN_BYTES_MAX)], id.is_some())
+}
+
+/// A key or a prefix without its last field: `app:` for `app:user:`.
+#[must_use]
+pub fn parent_prefix(key: &[u8]) -> &[u8] {
+    let last = |fits: fn(u8) -> bool| (1..key.len().saturating_sub(1)).rfind(|end| fits(key[*end]));
+    &key[..last(|byte| byte == b':').or_else(|| last(is_separator)).map_or(0, |end| end + 1)]
 }
 
 /// The keys of a kind for people, such as `lock:* job:*`.
@@ -173,16 +184,18 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_the_prefix_of_its_program_and_that_of_its_use() {
+    fn a_key_has_the_prefix_of_its_use_and_that_has_a_shorter_one() {
         for (key, expected) in [
-            ("app:user:42:cart", ["app:", "app:user:"]),
-            ("user:john_doe", ["user:", "user:"]),
-            ("job-log-today", ["job-", "job-log-"]),
-            ("user1234", ["user", "user"]),
+            ("app:user:42:cart", ["app:user:", "app:"]),
+            ("user:john_doe", ["user:", ""]),
+            ("job-log-today", ["job-log-", "job-"]),
+            (":1:page:17", [":1:page:", ":1:"]),
+            ("user1234", ["user", ""]),
             ("config", ["", ""]),
             (UUID, ["", ""]),
         ] {
-            assert_eq!(prefixes(key.as_bytes()), expected.map(str::as_bytes), "{key}");
+            let (prefix, _) = prefix_of(key.as_bytes());
+            assert_eq!([prefix, parent_prefix(prefix)], expected.map(str::as_bytes), "{key}");
         }
     }
 

@@ -1,13 +1,13 @@
 //! The memory that keys use, by database and pattern, from a sample of one server of each group.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::OperationError;
-use codis_reconcile::moves::{Estimate, KeyChoice, KeyUsage, PatternUsage};
-use codis_state::placement::Placement;
+use codis_reconcile::moves::{KeyChoice, KeyFigures, KeyUsage};
+use codis_state::placement::{Placement, parent_prefix};
 use codis_state::placement_rules::groups_with_slots;
 use futures_util::{StreamExt as _, stream};
 use tonic::{Request, Status};
@@ -25,7 +25,8 @@ const NAMES_MIN: u64 = 5000;
 /// How many servers are read at a time.
 const SERVERS_MAX: usize = 16;
 
-const PATTERNS_MAX: usize = 1000;
+/// A pattern with less than this part of both the keys and the bytes joins a shorter one.
+const SHARE_MIN: f64 = 0.002;
 
 /// A replica that is further behind may lack keys, in milliseconds.
 const LAG_MS_MAX: u64 = 5000;
@@ -56,22 +57,23 @@ pub(super) async fn estimate(
             read(serving, group, facts, KeyChoice { placement, owned: &owned, names_max }).await
         }
     }));
-    let (mut estimate, mut patterns) = (api::MemoryEstimate::default(), Vec::new());
+    let (mut estimate, mut prefixes) = (api::MemoryEstimate::default(), Prefixes::new());
     for found in stream::iter(reads).buffered(SERVERS_MAX).collect::<Vec<_>>().await {
         match found {
             Ok((server, usage)) => {
                 estimate.keys_read += usage.keys_read;
                 estimate.keys_measured += usage.keys_measured;
-                estimate.used_memory_bytes +=
-                    facts.get(server).map_or(0, |it| it.used_memory_bytes);
+                estimate.used_memory_bytes += usage.used_bytes;
                 estimate.servers.push(server.to_owned());
-                patterns.extend(usage.patterns);
+                usage.prefixes.into_iter().for_each(|(key, more)| add(&mut prefixes, key, more));
             }
             Err(problem) => estimate.note(*problem),
         }
     }
-    estimate.databases = summed(&patterns, |_| b"");
-    estimate.patterns = by_pattern(&patterns);
+    let mut databases = Prefixes::new();
+    prefixes.iter().for_each(|(key, more)| add(&mut databases, (key.0, Vec::new()), *more));
+    estimate.patterns = listed(without_small(prefixes, &databases));
+    estimate.databases = listed(databases);
     Ok(estimate)
 }
 
@@ -102,33 +104,35 @@ async fn read<'a>(
     Ok((master, usage.map_err(missing)?))
 }
 
-/// A server that could not tell a program's patterns apart has mixed them, so all servers must.
-fn by_pattern(patterns: &[PatternUsage]) -> Vec<api::memory_estimate::Usage> {
-    let crowded = patterns.iter().filter(|it| it.is_crowded);
-    let crowded = BTreeSet::from_iter(crowded.map(|it| (it.database, &it.program)));
-    let mut all = summed(patterns, |it| match crowded.contains(&(it.database, &it.program)) {
-        true => &it.program,
-        false => &it.prefix,
-    });
-    all.truncate(PATTERNS_MAX);
-    all
+/// By database and prefix.
+type Prefixes = BTreeMap<(u32, Vec<u8>), KeyFigures>;
+
+fn add(prefixes: &mut Prefixes, key: (u32, Vec<u8>), more: KeyFigures) {
+    prefixes.entry(key).or_default().iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
 }
 
-/// The sums by database and `prefix`, the largest first.
-fn summed<'a>(
-    patterns: &'a [PatternUsage],
-    prefix: impl Fn(&'a PatternUsage) -> &'a [u8],
-) -> Vec<api::memory_estimate::Usage> {
-    let mut sums = BTreeMap::<(u32, &[u8]), [Estimate; 3]>::new();
-    for pattern in patterns {
-        let sum = sums.entry((pattern.database, prefix(pattern))).or_default();
-        sum.iter_mut().zip(pattern.figures).for_each(|(sum, more)| *sum += more);
+/// Names that are not known as ids make a prefix each. These add up in the prefix before them.
+fn without_small(mut prefixes: Prefixes, databases: &Prefixes) -> Prefixes {
+    let totals = [0, 1].map(|figure| databases.values().map(|it| it[figure].value).sum::<f64>());
+    let mut kept = Prefixes::new();
+    // A prefix is sorted before all longer ones.
+    while let Some(((database, prefix), figures)) = prefixes.pop_last() {
+        let is_small = |figure: usize| figures[figure].value < SHARE_MIN * totals[figure];
+        match is_small(0) && is_small(1) && !prefix.is_empty() {
+            true => add(&mut prefixes, (database, parent_prefix(&prefix).to_vec()), figures),
+            false => add(&mut kept, (database, prefix), figures),
+        }
     }
-    let one = |((database, prefix), figures): ((u32, &[u8]), [Estimate; 3])| {
+    kept
+}
+
+/// The largest first.
+fn listed(prefixes: Prefixes) -> Vec<api::memory_estimate::Usage> {
+    let one = |((database, prefix), figures): ((u32, Vec<u8>), KeyFigures)| {
         let [keys, bytes, lasting_keys] = figures.map(|it| it.value.round() as u64);
         let [keys_error, bytes_error, lasting_keys_error] =
             figures.map(|it| (2.0 * it.variance.sqrt()).round() as u64);
-        let pattern = shown(&[prefix, b"*"].concat(), usize::MAX);
+        let pattern = shown(&[&prefix[..], b"*"].concat(), usize::MAX);
         api::memory_estimate::Usage {
             database,
             pattern,
@@ -140,7 +144,24 @@ fn summed<'a>(
             lasting_keys_error,
         }
     };
-    let mut all = Vec::from_iter(sums.into_iter().map(one));
+    let mut all = Vec::from_iter(prefixes.into_iter().map(one));
     all.sort_by_key(|usage| std::cmp::Reverse(usage.bytes));
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use codis_reconcile::moves::Estimate;
+
+    #[test]
+    fn many_small_patterns_join_the_one_before_them_and_leave_its_siblings() {
+        let figures = |value| [Estimate { value, variance: 0.0 }; 3];
+        let pages = (0..900).map(|page| (format!("shop:page:p{page}:"), 1.0));
+        let all = pages.chain([("shop:order:".to_owned(), 100.0)]);
+        let all = all.map(|(prefix, value)| ((0, prefix.into_bytes()), figures(value))).collect();
+        let found = listed(without_small(all, &[((0, Vec::new()), figures(1000.0))].into()));
+        let found = Vec::from_iter(found.iter().map(|usage| (&*usage.pattern, usage.bytes)));
+        assert_eq!(found, [("shop:page:*", 900), ("shop:order:*", 100)]);
+    }
 }
