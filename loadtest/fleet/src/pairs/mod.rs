@@ -71,7 +71,13 @@ pub(crate) fn run(
     } else {
         let is_changed =
             has_succeeded && later.subject.is_some() && later.subject == earlier.subject;
-        for command in [(had_succeeded && !is_changed, &earlier), (has_succeeded, &later)] {
+        // A standby has no masters. Its leader chooses the first server of a group, for reads.
+        let is_moot = had_succeeded
+            && kind == Kind::Switchover
+            && matches!(wanted, Wanted::Promotion | Wanted::Failover);
+        for command in
+            [(had_succeeded && !is_changed, &earlier), (has_succeeded && !is_moot, &later)]
+        {
             if let (true, command) = command {
                 command.check(&product)?;
             }

@@ -91,7 +91,13 @@ fn status(bed: &Bed) -> Json {
 }
 
 fn leader(bed: &Bed) -> usize {
-    number(&json(&bed.admin, "meta status")["leader"]) as usize - 1
+    let mut id = 0;
+    // A leader that steps down during the call names none.
+    eventually("there is a leader", || {
+        id = number(&json(&bed.admin, "meta status")["leader"]);
+        id > 0
+    });
+    id as usize - 1
 }
 
 fn has_problem(bed: &Bed, code: &str) -> bool {
