@@ -153,6 +153,22 @@ fn a_new_connection_to_a_busy_server_waits_as_long_as_the_established_ones() {
 }
 
 #[test]
+fn a_new_connection_to_a_busy_server_ends_with_the_timeout_for_replies() {
+    let defaults = Settings::new(&ProxyConfig::default(), "token");
+    let recv_timeout_us = settings().connect_timeout_us + defaults.silent_us / 2;
+    let mut rig =
+        Rig::new(Settings { recv_timeout_us, silent_us: defaults.silent_us, ..settings() });
+    rig.ask(POP);
+    let (own, began_us) = (rig.only_dedicated("a:1"), rig.engine.core.now_us);
+    rig.engine.take_effects(Vec::new());
+    rig.engine.on_backend_open(own);
+    for (us, has_failed) in [(recv_timeout_us - 1, false), (recv_timeout_us, true)] {
+        rig.to(began_us + us);
+        assert_eq!(rig.engine.core.backends[own].counters.timeouts > 0, has_failed, "{us}");
+    }
+}
+
+#[test]
 fn reads_leave_a_silent_replica_if_they_can_and_wait_for_it_otherwise() {
     for is_pipelined in [false, true] {
         let mut rig = patient();

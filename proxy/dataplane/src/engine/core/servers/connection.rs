@@ -259,8 +259,12 @@ impl Core {
                 if self.now_us < due {
                     return self.arm(backend, due);
                 }
-                if self.shares_silence(backend) {
-                    return self.arm(backend, self.now_us + self.settings.silent_us);
+                let end_us = match self.settings.recv_timeout_us {
+                    0 => u64::MAX,
+                    limit => target.times.since_us.saturating_add(limit),
+                };
+                if self.now_us < end_us && self.shares_silence(backend) {
+                    return self.arm(backend, end_us.min(self.now_us + self.settings.silent_us));
                 }
                 let reason = "no connection within backend_connect_timeout";
                 self.backends[backend].counters.timeouts += 1;

@@ -255,8 +255,7 @@ impl Core {
     /// established connections too. It then waits up to `backend_recv_timeout`, as they do.
     pub(crate) fn shares_silence(&mut self, backend: BackendId) -> bool {
         let Backend { server, retired, ref times, .. } = self.backends[backend];
-        let is_over = (1..=self.now_us - times.since_us).contains(&self.settings.recv_timeout_us);
-        if retired || is_over || self.settings.silent_us == 0 {
+        if retired || self.settings.silent_us == 0 {
             return false;
         }
         let server = &self.routes.servers[usize::from(server)];
