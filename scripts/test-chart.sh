@@ -109,7 +109,7 @@ scenario() {
     if ! env -C "$scratch/$1" timeout --foreground --signal=KILL 900 "${isolated[@]}" \
         "$tools/bin/python" -B "$PWD/packaging/tests/scenarios.py" "$1" \
         </dev/null >"$scratch/$1.out" 2>&1; then
-        tail -v -n 15 "$scratch/$1"/*.log >&2 || true
+        tail -v -n 15 "$scratch/$1"/{*.log,kube-scheduler.txt} >&2 || true
         fail "$1:"$'\n'"$(cat "$scratch/$1.out")"
     fi
     cat "$scratch/$1.out"

@@ -63,7 +63,9 @@ class ControlPlane:
         common = ("kubeconfig=kubeconfig", "leader-elect=false", "secure-port=0")
         controllers = (f"controllers={CONTROLLERS}", "flex-volume-plugin-dir=plugins")
         start("kube-controller-manager", *common, *controllers)
-        start("kube-scheduler", *common)
+        # If the scheduler misses that a claim is bound, it tries that pod again only after this
+        # time. The default is as long as Helm waits.
+        start("kube-scheduler", *common, "pod-max-in-unschedulable-pods-duration=5s", "v=2")
         eventually("pods can be created", lambda: self.list(f"{NAMESPACE}/serviceaccounts"))
 
     def send(self, method: str, path: str, body: Object | None = None) -> http.client.HTTPResponse:
