@@ -9,7 +9,7 @@
 #   NAMES     if set, only the moves of each seed's host names
 #   PRESSURE  if set, only each seed's stall, slow pipeline or full disk
 #   MACHINES  if set, only the product whose machines and zones die
-#   STANDBY   if set, only the primary and its standby
+#   STANDBY   if set, every seed has a standby
 #   PAIRS     if set, the pairs of the table of operations instead: all, or number SEED
 set -euo pipefail
 [ -z "${OF:-}" ] || OF=$(realpath "$OF")

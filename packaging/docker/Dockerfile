@@ -31,7 +31,8 @@ COPY --from=build /programs/ /usr/local/bin/
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --chmod=755 packaging/docker/healthy /usr/local/bin/
 
-# Nothing else is written: the root can be read-only. data_dir is relative to here unless it is absolute.
+# With the default settings, nothing else is written: the root can be read-only.
+# data_dir is relative to here unless it is absolute.
 VOLUME /var/lib/codis
 WORKDIR /var/lib/codis
 USER 10001:10001
