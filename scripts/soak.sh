@@ -22,11 +22,13 @@
 # - Every button of the web page.
 # - A proxy that is replaced under the load of 1,000 clients, none of which may get an error.
 # - A rolling upgrade from each released commit, under checked load.
+# - Servers, proxies, users and clients that come and go. CODIS_CHURN_SECONDS sets the duration (an
+#   hour). Memory, sockets, metrics and the state must level off.
 #
 # SEED repeats an earlier run. By default it comes from the clock, so that each run is new.
 #
 # `scripts/soak.sh faults`, `simulation`, `moves`, `differential`, `epoll`, `servers`, `check`,
-# `injection`, `clients`, `page`, `properties`, `upgrade` or `releases` runs a single part.
+# `injection`, `clients`, `page`, `properties`, `upgrade`, `releases` or `churn` runs a single part.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -136,6 +138,13 @@ releases() {
     done
 }
 
+churn() {
+    scripts/install.sh redis-server=redis-server
+    cargo build --locked --workspace --bins
+    CODIS_CHURN_SECONDS=${CODIS_CHURN_SECONDS:-3600} \
+        cargo test --locked --workspace --test cluster -- --nocapture churn::
+}
+
 case ${1:-all} in
 faults) faults ;;
 properties) properties ;;
@@ -153,16 +162,18 @@ clients)
 page) page ;;
 upgrade) upgrade ;;
 releases) releases ;;
+churn) churn ;;
 all)
     # Each part is a separate process: in `a && b`, bash ignores `set -e` within the function `a`.
     for part in faults simulation moves differential epoll servers check injection clients page \
-        properties upgrade releases; do
+        properties upgrade releases churn; do
         SEED=$seed scripts/soak.sh "$part"
     done
     ;;
 *)
     echo "usage: scripts/soak.sh [PART]; the parts are faults, simulation, moves, differential," \
-        "epoll, servers, check, injection, clients, page, properties, upgrade and releases" >&2
+        "epoll, servers, check, injection, clients, page, properties, upgrade, releases and" \
+        "churn" >&2
     exit 2
     ;;
 esac

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::redis::servers::{Kept, RedisServers};
 use super::redis::settings::{set, setting};
-use super::redis::{CallResult, Client, Value};
+use super::redis::{CallResult, Client, Value, copies};
 use super::server::{ServerError, Servers};
 use super::{Context, OperationError, OperationResult};
 use crate::leader::member::Member;
@@ -102,10 +102,15 @@ impl ServerSettings {
                 };
                 // What fails is among the problems.
                 let _ = self.enforce(context, answers).await;
+                self.connections.close_others(|address| polls.contains_key(address));
             }
             sleep(PAUSE).await;
             context.member.applied_beyond(applied, EVERY.saturating_sub(compared.elapsed())).await;
         }
+    }
+
+    pub(super) fn close_connections(&self) {
+        self.connections.close_others(|_| false);
     }
 
     /// The value of a setting on a server, while none is being tried.
@@ -130,6 +135,22 @@ impl ServerSettings {
             })
         };
         self.connections.call(address, "COMMAND INFO", call).await.ok()
+    }
+
+    /// See [`Operations::remove_script_users`](crate::Operations::remove_script_users).
+    pub(super) async fn remove_users(&self, address: &str, names: &[String]) {
+        let is_meant = |user: &&str| {
+            let name = user.strip_prefix("codis:").and_then(|rest| rest.rsplit_once(':'));
+            name.is_some_and(|(name, _digest)| names.iter().any(|it| it == name))
+        };
+        let call = |mut kept: Kept| async move {
+            let users = kept.call(&["ACL", "USERS"]).await?.into_texts();
+            let delete = copies::delete(users.iter().map(String::as_str).filter(is_meant));
+            kept.calls(delete.as_slice()).await
+        };
+        if let Err(error) = self.connections.call(address, "ACL DELUSER", call).await {
+            tracing::debug!("the users for scripts of a removed user stay: {error}");
+        }
     }
 
     /// Finds out whether the servers and `others` accept `values`. They keep their present ones.

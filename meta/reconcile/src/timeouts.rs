@@ -23,6 +23,10 @@ const ACKNOWLEDGEMENT_ROUND_TRIPS: u32 = 4;
 /// of a configuration file double that.
 const PROMOTION_ROUND_TRIPS: u32 = 24;
 
+/// A handover of slots needs about 8 round trips to pass its barrier, and 3 for each round of keys
+/// that were written meanwhile.
+const HANDOVER_ROUND_TRIPS: u32 = 24;
+
 /// A replica needs 6 round trips until it has its link to a new master, or twice as many if it must
 /// be repaired first.
 const ATTACHMENT_ROUND_TRIPS: u32 = 16;
@@ -56,7 +60,7 @@ pub(crate) const fn sync_without_progress(has_begun: bool) -> Duration {
     Duration::from_secs(if has_begun { 60 } else { 5 })
 }
 
-/// The longest round trip among those that take part in a change of master.
+/// The longest round trip among those that take part in a change of master, or in a move.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Distance(Duration);
 
@@ -74,6 +78,11 @@ impl Distance {
     /// How long a promotion may take, if it may take `near` where the network takes no time.
     pub(crate) fn promotion(self, near: Duration) -> Duration {
         near + self.0 * PROMOTION_ROUND_TRIPS
+    }
+
+    /// The same for a handover of slots.
+    pub(crate) fn handover(self, near: Duration) -> Duration {
+        near + self.0 * HANDOVER_ROUND_TRIPS
     }
 }
 
@@ -102,6 +111,13 @@ impl Timeouts {
     /// The distance of these servers and the majority.
     pub(crate) fn distance<'a>(&self, addresses: impl Iterator<Item = &'a str>) -> Distance {
         let round_trips = addresses.map(|address| self.contact(address).round_trip());
+        Distance(round_trips.fold(self.majority.round_trip(), Duration::max))
+    }
+
+    /// The distance of all servers and the majority. Proxies are near to some of them.
+    pub(crate) fn longest(&self) -> Distance {
+        let servers = self.servers.lock();
+        let round_trips = servers.values().map(|contact| contact.round_trip());
         Distance(round_trips.fold(self.majority.round_trip(), Duration::max))
     }
 

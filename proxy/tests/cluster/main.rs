@@ -14,6 +14,7 @@ mod authority;
 mod backups;
 mod bed;
 mod changes;
+mod churn;
 mod codis;
 mod dashboard;
 mod dataset;

@@ -410,3 +410,24 @@ fn a_repeated_drain_waits_for_the_slots_that_are_still_moving() {
         assert_eq!(repeated.join().expect("it succeeds"), 512);
     });
 }
+
+#[test]
+#[ignore = "runs in make test-full"]
+fn slots_are_handed_over_although_the_round_trips_alone_exceed_the_deadline() {
+    let mut bed = Bed::without_groups();
+    let round_trip = Duration::from_millis(60);
+    let far =
+        |[master, _]: &[Redis; 2]| codis_testbed::Relay::distant(&master.address(), round_trip);
+    let relays = bed.servers.each_ref().map(far);
+    for (gid, relay) in (1..).zip(&relays) {
+        bed.admin.run(&format!("group create --gid {gid}"));
+        bed.admin.run(&format!("group add --gid {gid} --addr {}", relay.address()));
+    }
+    bed.admin.run("slots assign --beg 0 --end 1023 --gid 1");
+    bed.proxies.push(codis_testbed::Proxy::start(&bed.proxy_options()));
+    eventually("the proxy serves", || bed.proxies[0].admin("/healthz").status == 200);
+    bed.admin.run("config set barrier_deadline=100ms");
+    let traffic = bed.traffic();
+    bed.admin.run("slots migrate --beg 0 --end 1023 --gid 2 --confirm --wait");
+    traffic.stop();
+}

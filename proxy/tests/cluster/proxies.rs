@@ -174,7 +174,7 @@ fn the_operator_sees_hot_keys_big_keys_and_busy_clients() {
 }
 
 /// The token of the proxy with the client address `address`.
-fn token_of(list: &serde_json::Value, address: &str) -> String {
+pub fn token_of(list: &serde_json::Value, address: &str) -> String {
     let proxies = list["proxies"].as_array().unwrap_or_else(|| panic!("no proxies in {list}"));
     let found = proxies.iter().find(|proxy| proxy.to_string().contains(address));
     let found = found.unwrap_or_else(|| panic!("{address} is not in {list}"));

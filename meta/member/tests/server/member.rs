@@ -213,6 +213,8 @@ impl Operations for FakeServers {
         None
     }
 
+    async fn remove_script_users(&self, _: &[String]) {}
+
     async fn enforce_settings(&self) -> OperationResult<()> {
         Err(OperationError::NoServer)
     }

@@ -11,6 +11,7 @@ use codis_proto::meta::v1 as pb;
 use codis_raft::node::Node;
 use codis_service::names::Names;
 use codis_state::placement::Placement;
+use futures_util::future::join_all;
 use tokio::task::JoinSet;
 
 use super::error::{OperationError, OperationResult as Result};
@@ -152,6 +153,12 @@ impl Operations for Reconciler {
 
     async fn knows(&self, addr: &str, name: &str) -> Option<bool> {
         self.settings.knows(addr, name).await
+    }
+
+    async fn remove_script_users(&self, names: &[String]) {
+        let polls = self.context.polled();
+        let answering = polls.iter().filter(|(_, polled)| polled.answer().is_some());
+        join_all(answering.map(|(address, _)| self.settings.remove_users(address, names))).await;
     }
 
     async fn enforce_settings(&self) -> Result<()> {

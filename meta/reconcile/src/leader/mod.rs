@@ -54,7 +54,8 @@ impl Job for Reconcile {
         let is_upgraded = last.replace(era).is_some_and(|last| last.version == V2);
         // Terms on the servers include the terms before a backup was restored.
         let term = era.terms_before + term;
-        let mover = Mover::new((member, servers, dialer), exclusion, board, password, term);
+        let mover = Mover::new((member, servers, dialer), exclusion, board, password, term)
+            .with_timeouts(servers.timeouts());
         let mover = if era.version == V1 { mover.under_v1() } else { mover };
         let mut jobs = vec![job(|| mover.finish_v1(is_upgraded))];
         // Version 1 has no failovers, and its moves are only completed.
@@ -93,6 +94,11 @@ impl Job for Reconcile {
         self.context.board.clear();
         self.context.publish(std::collections::BTreeMap::new());
         self.context.problems.clear();
+    }
+
+    async fn while_following(&mut self) {
+        self.context.servers.close_others(|_| false);
+        self.settings.close_connections();
     }
 }
 

@@ -85,6 +85,10 @@ pub trait Operations: Send + Sync + 'static {
     /// Whether a server has a command, or a category such as `@json`; `None` if unknown.
     async fn knows(&self, addr: &str, name: &str) -> Option<bool>;
 
+    /// Deletes the users that proxies have made on servers for the scripts of these users. A server
+    /// that does not answer keeps them.
+    async fn remove_script_users(&self, names: &[String]);
+
     /// Gives every server the stored settings now. After an error, the reconciler retries.
     async fn enforce_settings(&self) -> Result<()>;
 

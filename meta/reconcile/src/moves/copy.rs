@@ -243,6 +243,11 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         Ok(())
     }
 
+    /// How long clients may wait for a handover.
+    pub(super) fn deadline(&self) -> Duration {
+        self.mover.barrier_length(self.rules.deadline)
+    }
+
     /// Limits the time that servers may take to answer from now on, because clients are waiting.
     pub(super) fn hurry(&mut self, most: Duration) {
         self.most = most;

@@ -86,7 +86,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         began: Duration,
     ) -> Result<(), Trouble> {
         let mover = self.mover;
-        let (source, length) = (self.plan.source.group, self.rules.deadline);
+        let (source, length) = (self.plan.source.group, self.deadline());
         // A server that hangs must not hold clients up for longer.
         self.hurry(length);
         {
@@ -127,7 +127,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         while self.offset() < end || !self.is_done() {
             self.drop_busy(false);
             let waited = self.mover.net.now().saturating_sub(began);
-            if waited >= self.rules.deadline || !self.large_are_nearly_equal() {
+            if waited >= self.deadline() || !self.large_are_nearly_equal() {
                 return Err(Trouble::Unfit(self.too_fast()));
             }
             self.step().await?;
@@ -169,11 +169,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let mut fencing = Fencing::default();
         loop {
             let applied = self.member.applied();
-            let barrier =
+            let mut barrier =
                 self.member.read_linearizable(look.clone()).await?.ok_or(Trouble::Stale)?;
             if barrier.is_over() {
                 return Ok(());
             }
+            barrier.length = self.barrier_length(barrier.length);
             let left = (began + barrier.length).saturating_sub(self.net.now());
             let sleep = |length| self.net.sleep(length);
             let given_up = barriers::bring_about(

@@ -74,6 +74,7 @@ use parking_lot::Mutex;
 use super::server::Servers;
 use crate::leader::member::{IDLE_MAX, Lost, Member};
 use crate::server::ProcessAt;
+use crate::timeouts::Timeouts;
 use absent::Absent;
 use admission::Admission;
 use backoff::Backoffs;
@@ -130,6 +131,8 @@ pub struct Mover<'a, M, S, N> {
     filling: Filling,
     files: Files,
     board: &'a Board,
+    /// Has the round trips of servers. Without it, all are near.
+    timeouts: Option<&'a Timeouts>,
     password: &'a str,
     term: u64,
     hosts: Hosts,
@@ -172,6 +175,7 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             filling: Filling::default(),
             files: Files::default(),
             board,
+            timeouts: None,
             password,
             term,
             hosts: Hosts::default(),
@@ -187,6 +191,16 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
             cleared: Mutex::default(),
             plans: AsyncMutex::default(),
         }
+    }
+
+    /// The same migrator, whose barriers allow for these round trips.
+    pub(crate) fn with_timeouts(self, timeouts: &'a Timeouts) -> Self {
+        Self { timeouts: Some(timeouts), ..self }
+    }
+
+    /// How long a barrier may take that may take `near` where the network takes no time.
+    fn barrier_length(&self, near: Duration) -> Duration {
+        self.timeouts.map_or(near, |timeouts| timeouts.longest().handover(near))
     }
 
     /// Records the run in which a target was cleared for copies from a source.

@@ -313,7 +313,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         // Copying continues, so that little is left.
         let copying = join_all(copies.iter_mut().map(|copying| async move {
             // A server that hangs must not hold clients up for longer.
-            copying.hurry(copying.rules.deadline);
+            copying.hurry(copying.deadline());
             while !over.load(Ordering::Relaxed) {
                 copying.step().await?;
             }

@@ -258,6 +258,10 @@ impl Masters for RedisServers {
         &self.timeouts
     }
 
+    fn retain(&self, known: impl Fn(&str) -> bool) {
+        self.close_others(known);
+    }
+
     async fn check_health(&self, address: &str, raise: Option<(&str, u64)>) -> HealthCheck {
         let twice = async {
             let was_kept = self.has_kept(address);

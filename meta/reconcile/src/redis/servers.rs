@@ -1,7 +1,7 @@
 //! A connection to each server, for calls that can be repeated.
 //!
-//! It is kept between calls. It is dropped at the first failure, and when its server's name moves.
-//! Calls to one server wait for each other.
+//! It is kept between calls. It is dropped at the first failure, when its server's name moves, and
+//! when its server leaves the product. Calls to one server wait for each other.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -126,6 +126,13 @@ impl RedisServers {
     /// Makes the next call use a new connection.
     pub(crate) fn forget(&self, address: &str) {
         self.connections.lock().remove(address);
+    }
+
+    /// Closes the idle connections to servers that are not `known`, and forgets these servers.
+    pub(crate) fn close_others(&self, known: impl Fn(&str) -> bool) {
+        let is_in_use = |kept: &Arc<_>| Arc::strong_count(kept) > 1;
+        self.connections.lock().retain(|address, kept| known(address) || is_in_use(kept));
+        self.timeouts.retain(known);
     }
 
     /// Makes a call on the kept connection.

@@ -312,6 +312,11 @@ pub trait Masters: Servers {
     /// Where every reply is recorded.
     fn timeouts(&self) -> &Timeouts;
 
+    /// Drops what is kept for servers that are not `known`.
+    fn retain(&self, known: impl Fn(&str) -> bool) {
+        self.timeouts().retain(known);
+    }
+
     /// Checks a master, which may be silent for half a second. `raise` is a run id and a number:
     /// the master's tick is raised to that number if the server is in that run.
     fn check_health(

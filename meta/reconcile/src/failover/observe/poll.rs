@@ -159,7 +159,8 @@ async fn round<M: Member, S: Masters>(
         }
     }
     context.problems.retain_servers(|address| known.contains(address));
-    context.servers.timeouts().retain(|address| known.contains(address));
+    let with_spares = BTreeSet::from_iter(addresses(&context.member).await);
+    context.servers.retain(|address| with_spares.contains(address));
     let answers = stream::iter(calls).buffer_unordered(SERVERS_AT_A_TIME);
     let (answers, spares) = tokio::join!(answers.unzip(), poll_spares(context, is_patient));
     let (mut polls, steps): (BTreeMap<String, Polled>, Vec<ServerProgress>) = answers;

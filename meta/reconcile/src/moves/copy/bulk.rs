@@ -104,7 +104,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                     // The number does not shrink, because clients constantly write to that many
                     // keys.
                     let takes = self.each_takes * u32::try_from(left).unwrap_or(u32::MAX);
-                    if nearly && takes <= self.rules.deadline / 2 {
+                    if nearly && takes <= self.deadline() / 2 {
                         break;
                     }
                     if !std::mem::replace(told, true) {

@@ -123,6 +123,9 @@ pub(super) async fn change(
     let only_grants =
         change.remove.is_empty() && change.edits.iter().all(|it| it.name != DEFAULT && grants(it));
     let names: Vec<String> = change.edits.iter().map(|edit| edit.name.clone()).collect();
+    let mut gone = change.remove.clone();
+    // A proxy's file may define a user of the same name, who stays.
+    gone.retain(|it| it != DEFAULT && !configured.contains_key(it) && !names.contains(it));
     let deadline = deadline::of_change(&metadata);
     let outcome = change::make(serving, &call, Change::UsersChange(change), deadline).await?;
     let mut changed = change::changed(&outcome);
@@ -132,6 +135,9 @@ pub(super) async fn change(
             true => waiting::for_proxies(&serving.node, changed.epoch, until).await?,
             false => waiting::for_running(&serving.node, changed.epoch, until).await?,
         };
+    }
+    if !gone.is_empty() {
+        serving.servers.remove_script_users(&gone).await;
     }
     let behind = changed.proxies_waiting.clone();
     let notes = serving.node.read_stale(move |state| notes(state.data(), &names, &behind)).await?;
