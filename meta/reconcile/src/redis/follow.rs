@@ -10,7 +10,7 @@ use codis_state::version::V5;
 use super::admission::Access;
 use super::commands::host_and_port;
 use super::config_file;
-use super::marks::StoredMarks;
+use super::marks::{StoredMarks, write_marks};
 use super::proven::{Proven, carrying};
 use super::servers::{Kept, RedisServers};
 use super::settings::{LOGIN_USER, READ_ONLY, STALE_DATA, set, transact};
@@ -75,8 +75,8 @@ impl RedisServers {
 
     /// Deletes the label in the data of a master, which would let a standby's leader overwrite it.
     pub(crate) async fn remove_label(&self, address: &str) -> Result<(), ServerError> {
-        // A refusal is not worth a failed promotion.
-        let delete = async |mut to: Kept| to.ask(&[request(&["DEL", WAIT_KEY])]).await.map(drop);
+        let script = request(&["EVAL", "return redis.call('DEL', KEYS[1])", "1", WAIT_KEY]);
+        let delete = async |mut to: Kept| write_marks(&mut to, &script).await.map(drop);
         self.call(address, "DEL", delete).await
     }
 
@@ -129,6 +129,8 @@ impl RedisServers {
                 set("masterauth", port.password),
                 set(READ_ONLY.name, READ_ONLY.wanted),
                 set(STALE_DATA.name, STALE_DATA.wanted),
+                // A copy that evicts would lack keys at the right offset.
+                set("slave-ignore-maxmemory", "yes"),
                 request(&[setup.replicaof, port.host, &port.number.to_string()]),
             ],
             None => vec![request(&[setup.replicaof, "NO", "ONE"])],

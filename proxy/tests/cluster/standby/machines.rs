@@ -48,6 +48,26 @@ fn servers_that_cannot_hold_the_primarys_data_are_refused() {
 
 #[test]
 #[ignore = "runs in make test-full"]
+fn a_standby_evicts_no_keys_whatever_its_servers_were_told() {
+    let sites = Sites::start([1, 1]);
+    let Sites { west, east, .. } = &sites;
+    for server in east.servers.iter().flatten() {
+        server.client().pipeline(&[
+            "CONFIG SET replica-ignore-maxmemory no",
+            "CONFIG SET maxmemory-policy allkeys-lru",
+        ]);
+    }
+    east.admin.run(&sites.follow_command(1));
+    catch_up(east);
+    east.servers[0][0].client().run("CONFIG SET maxmemory 1");
+    client(west).run("MSET a 1 b 2 c 3 d 4 e 5 f 6");
+    catch_up(east);
+    eventually("it is reported", || has_problem(east, "StandbyServerSmall"));
+    assert_eq!(crate::bed::info(&east.servers[0][0], "evicted_keys"), "0");
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
 fn the_link_has_tls_and_a_password_of_its_own() {
     let authorities = [Authority::new(), Authority::new()];
     let site = |own: usize, password: &str, link: &str| {

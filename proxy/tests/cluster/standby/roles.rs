@@ -236,6 +236,20 @@ fn a_restored_metadata_group_has_the_role_that_its_servers_show() {
 
 #[test]
 #[ignore = "runs in make test-full"]
+fn a_promoted_master_that_needs_replicas_to_write_loses_the_label_of_a_copy() {
+    let sites = Sites::following([1, 1]);
+    let servers = || sites.east.servers.iter().flatten();
+    let labels = || servers().map(|it| it.client().run("EXISTS __codis_wait__").integer());
+    eventually("all have the label", || labels().all(|count| count == 1));
+    servers().for_each(|it| drop(it.client().run("CONFIG SET min-replicas-to-write 1")));
+    sites.cut(true);
+    sites.east.admin.run("standby promote --force --confirm");
+    await_replicas(&sites.east);
+    codis_testbed::converges("none has it", || labels().all(|count| count == 0));
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
 fn twenty_drills_of_a_promotion_never_stop_the_primary() {
     let sites = Sites::following([1, 1]);
     let Sites { west, east, .. } = &sites;
