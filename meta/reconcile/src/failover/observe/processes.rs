@@ -28,10 +28,9 @@ pub(super) fn run_ids(
             continue;
         }
         // Names may have moved during this poll. The next one then finds the known process under
-        // the name of the spare.
-        let is_run = |it: &Polled, run_id| it.answer().is_some_and(|seen| seen.is_run(run_id));
-        if before.get(&server.address).is_some_and(|it| is_run(it, known))
-            && poll.values().any(|it| it.is_spare && is_run(it, run_id))
+        // the name of the spare, which need not have answered this time.
+        if before.get(&server.address).and_then(Polled::answer).is_some_and(|it| it.is_run(known))
+            && poll.values().any(|it| it.is_spare && it.last.is_run(run_id))
         {
             continue;
         }
@@ -88,5 +87,10 @@ mod tests {
         let groups = [Group { master, has_names: true, ..Group::default() }];
         let count = |before| run_ids(&groups, [&poll(before), &poll("spare")]).len();
         assert_eq!(["own", "spare"].map(count), [0, 1]);
+        let mut now = poll("spare");
+        let why = codis_problems::reason!(ConnectTimeout {});
+        let error = Some(crate::server::ServerError::Silent { address: "b:1".into(), why });
+        now.insert("b:1".into(), Polled { error, ..polled("spare", true) });
+        assert!(run_ids(&groups, [&poll("own"), &now]).is_empty());
     }
 }
