@@ -82,10 +82,20 @@ fn keys_are_listed_in_transactions_and_scripts_as_on_one_redis() {
         assert_eq!(are_fenced(), [1, 1]);
         masters.iter().for_each(|it| drop(it.client().run("ACL SETUSER default +dump")));
     }
-    client.pipeline(&["MULTI", "DBSIZE"]);
+    client.pipeline(&["FLUSHDB", "MSET a 1 b 2 c 3 d 4", "MULTI", "DBSIZE"]);
     bed.admin.run("placement remove --db 0");
-    let error = client.run("EXEC").error().unwrap_or_default();
-    assert!(error.ends_with("database 0 is no longer on one server"), "{error}");
+    let exec = client.run("EXEC");
+    assert!(matches!(exec.items(), [Value::Integer(_)]), "{exec:?}");
+}
+
+#[test]
+fn a_listing_in_a_transaction_leaves_out_the_keys_of_other_groups() {
+    let bed = Bed::start(1);
+    let (mut client, key) = (bed.proxies[0].client(), crate::bed::key_of(1));
+    client.call(&["SET", &key, "x"]);
+    bed.servers[1][0].client().call(&["SET", &key, "a copy"]);
+    let replies = client.pipeline(&["MULTI", "KEYS *", &format!("DEL {key}"), "EXEC"]);
+    assert_eq!(replies[3].items(), [Value::Array(vec![Value::bulk(&key)]), Value::Integer(1)]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Divides a transaction among the servers that have its keys, and joins their replies.
 
 use super::exec::elements;
+use super::listing::is_listing;
 use super::{Item, Queued, Transaction, Transactions, concerns_all};
 use crate::command::{self, CommandId, FanOut, Route, Splittable, ids};
 use crate::config;
@@ -156,10 +157,12 @@ fn divide_keys(
 }
 
 /// The reply to each request that was queued for servers. The error tells why nothing has run.
+/// `queue` comes with the database in which it begins.
 pub(super) fn join(
     runners: Vec<Runner>,
     replies: Vec<Vec<u8>>,
-    queue: &[Queued],
+    (queue, mut database): (&[Queued], u16),
+    mut join_listing: impl FnMut((CommandId, u16), Vec<Vec<u8>>) -> Vec<u8>,
 ) -> Result<Vec<Vec<u8>>, Vec<u8>> {
     let count = replies.len();
     let answers = replies.into_iter().map(|reply| match elements(&reply) {
@@ -195,8 +198,11 @@ pub(super) fn join(
         joined.push(match queued {
             Queued::After(_) | Queued::Refused(_) => continue,
             // Each part has a reply to it.
-            Queued::Select { .. } => (0..count).fold(Vec::new(), |_, part| next(part)),
-            Queued::Server { .. } => match runners.next() {
+            Queued::Select { database: selected } => {
+                database = *selected;
+                (0..count).fold(Vec::new(), |_, part| next(part))
+            }
+            Queued::Server { command, .. } => match runners.next() {
                 Some(Runner::One(part)) => next(part),
                 Some(Runner::AsUser(part)) => {
                     let [_enable, _as_user, reply, _as_proxy] = [part; 4].map(&mut next);
@@ -207,8 +213,10 @@ pub(super) fn join(
                 }
                 Some(Runner::All) => {
                     let mut replies: Vec<Vec<u8>> = (0..count).map(&mut next).collect();
-                    let refused = replies.iter().position(|reply| reply.starts_with(b"-"));
-                    replies.swap_remove(refused.unwrap_or(0))
+                    match replies.iter().position(|reply| reply.starts_with(b"-")) {
+                        None if is_listing(*command) => join_listing((*command, database), replies),
+                        refused => replies.swap_remove(refused.unwrap_or(0)),
+                    }
                 }
                 Some(Runner::Several(keys, order)) => {
                     let mut reply = Joined::new(keys.split, &order, count);
@@ -509,7 +517,7 @@ mod tests {
         let joined = |replies: [&str; 2]| {
             let queue = [(); 2].map(|()| Queued::Server { command: ids::SET, end: 0 });
             let runners = vec![Runner::One(0), Runner::One(1)];
-            join(runners, replies.map(|reply| reply.into()).into(), &queue)
+            join(runners, replies.map(|reply| reply.into()).into(), (&queue, 0), |_, _| Vec::new())
         };
         let one = joined(["*1\r\n+OK\r\n", no_memory]).expect("the first part has run");
         assert_eq!(one, [b"+OK\r\n".to_vec(), b"-OOM no memory\r\n".to_vec()]);

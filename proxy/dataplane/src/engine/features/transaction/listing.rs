@@ -1,24 +1,30 @@
 //! KEYS, DBSIZE and RANDOMKEY in their places in a transaction.
 //!
-//! That is possible in a whole database, because one server has all its keys. A script stands in
-//! for each of them, to leave out the reserved keys.
+//! A script stands in for each of them, to leave out the reserved keys. It runs on the server of a
+//! whole database, or else on every server.
 
 use crate::command::{CommandId, ids};
-use crate::resp::{Request, encode};
-use codis_conventions::reserved::RESERVED_KEYS;
+use crate::resp::{Request, encode, read, write};
+use codis_conventions::reserved::{COPY_KEY, RESERVED_KEYS};
 
-/// Its keys are the reserved ones, and its arguments the client's request.
+/// Its keys are the reserved ones. Its arguments are the key that counts the copies of a move, and
+/// the client's request.
 const SCRIPT: &str = "\
-local command, reserved, keys = ARGV[1]:upper(), {}, {}
+local command, reserved, keys = ARGV[2]:upper(), {}, {}
 for _, key in ipairs(KEYS) do reserved[key] = true end
 if command == 'KEYS' then
-  for _, key in ipairs(redis.call('KEYS', ARGV[2])) do
+  for _, key in ipairs(redis.call('KEYS', ARGV[3])) do
     if not reserved[key] then keys[#keys + 1] = key end
   end
   return keys
 end
 local count = redis.call('DBSIZE') - redis.call('EXISTS', unpack(KEYS))
-if command == 'DBSIZE' then return count end
+if command == 'DBSIZE' then
+  for _, copies in ipairs(redis.pcall('HVALS', ARGV[1])) do
+    count = count - math.max(tonumber(copies) or 0, 0)
+  end
+  return math.max(count, 0)
+end
 for _ = 1, count > 0 and 10000 or 0 do
   local key = redis.call('RANDOMKEY')
   if not reserved[key] then return key end
@@ -35,6 +41,36 @@ pub(super) fn request_for(request: &Request<'_>) -> Vec<u8> {
     let count = RESERVED_KEYS.len().to_string();
     let mut words: Vec<&[u8]> = vec![b"EVAL", SCRIPT.as_bytes(), count.as_bytes()];
     words.extend(RESERVED_KEYS.iter().map(|key| key.as_bytes()));
+    words.push(COPY_KEY.as_bytes());
     words.extend((0..request.len()).map(|place| request.arg(place)));
     encode::request(&words)
+}
+
+/// One reply from those of all servers, none of which is an error. `is_own` says whether the server
+/// with an index owns a key, and does not just have a copy.
+pub(super) fn join(
+    id: CommandId,
+    mut replies: Vec<Vec<u8>>,
+    is_own: impl Fn(usize, &[u8]) -> bool,
+    random: &mut fastrand::Rng,
+) -> Vec<u8> {
+    match id {
+        ids::DBSIZE => encode::integer(replies.iter().filter_map(|it| read::integer(it)).sum()),
+        ids::KEYS => {
+            let mut keys = Vec::new();
+            for (server, reply) in replies.iter().enumerate() {
+                let is_shown = |key: &&[u8]| read::text(key).is_some_and(|it| is_own(server, it));
+                keys.extend(read::elements(reply).into_iter().flatten().filter(is_shown));
+            }
+            let mut joined = Vec::new();
+            write::array(&mut joined, keys.len());
+            joined.extend(keys.concat());
+            joined
+        }
+        _ => {
+            random.shuffle(&mut replies);
+            let drawn = replies.iter().position(|reply| read::text(reply).is_some());
+            replies.swap_remove(drawn.unwrap_or(0))
+        }
+    }
 }

@@ -11,9 +11,9 @@
 //! each server runs its part ([`parts`]).
 //!
 //! Writes that concern every server (FLUSHDB, FUNCTION LOAD) run on each server, in their place in
-//! the queue. KEYS and DBSIZE keep their places in a whole database ([`listing`]).
+//! the queue. So do KEYS and DBSIZE ([`listing`]), if a request for a server follows them.
 //!
-//! Other requests that concern no slot (PING, PUBLISH, INFO, DBSIZE) are not sent with the
+//! Other requests that concern no slot (PING, PUBLISH, INFO, SCAN) are not sent with the
 //! transaction. They run after the server has answered EXEC, as if they came right after it. Their
 //! replies take their places in the reply to EXEC, because an array is just a header followed by
 //! its elements.
@@ -80,6 +80,9 @@ struct Transaction {
     held: usize,
     /// The tags of the queued cursors, by their requests' indexes among those for servers.
     walks: BTreeMap<usize, Tag>,
+    /// The listings since the last request for servers: each with its index in `queue`, and what
+    /// servers would run.
+    listings: Vec<(usize, CommandId, Vec<u8>)>,
     /// How many requests for servers are queued.
     requests: usize,
     /// The parts that several servers run.
@@ -165,6 +168,7 @@ impl Transaction {
             bytes: Vec::new(),
             held: 0,
             walks: BTreeMap::new(),
+            listings: Vec::new(),
             requests: 0,
             parts: None,
             silent: false,
@@ -436,7 +440,7 @@ fn runs_anywhere(core: &Core, database: u16, id: CommandId, request: &Request<'_
 
 /// The slots that a request queued for servers concerns.
 fn slots_of_queued(core: &Core, database: u16, id: CommandId, request: &Request<'_>) -> SlotSet {
-    if concerns_all(id) {
+    if concerns_all(id) || listing::is_listing(id) && !core.is_whole(database) {
         let slots = core.routes.topology.slots.iter().zip(0..);
         let served = slots.filter(|(slot, _)| slot.state != SlotState::Offline);
         return served.map(|(_, slot)| slot).collect();

@@ -21,7 +21,7 @@
 
 use super::division::{Indivisible, Runner, Share, join};
 use super::exec::elements;
-use super::{Queued, Transaction, Transactions};
+use super::{Queued, Transaction, Transactions, listing};
 use crate::command::{CommandId, ids};
 use crate::engine::core::servers::health::command_of_exec;
 use crate::engine::core::servers::requests::{EXEC, MULTI};
@@ -446,7 +446,13 @@ impl Transactions {
             _ => Process::default(),
         };
         let processes: Vec<Process> = parts.runners.iter().map(process).collect();
-        let mut outcome = join(parts.runners, replies, &transaction.queue);
+        let join_listing = |(command, database): (CommandId, u16), replies| {
+            let slot = |key: &[u8]| parts.topology.placement.place(database.into(), key);
+            let is_own = |part: usize, key: &[u8]| parts.parts[part].slots.contains(slot(key));
+            listing::join(command, replies, is_own, &mut core.random)
+        };
+        let queue = (&transaction.queue[..], transaction.begins_in);
+        let mut outcome = join(parts.runners, replies, queue, join_listing);
         if let Ok(elements) = &mut outcome {
             transaction.tag_cursors(core, elements, |request| processes[request]);
         }

@@ -3,6 +3,7 @@
 use super::listing::{self, is_listing};
 use super::{Item, Queued, Transaction, Transactions, concerns_all};
 use crate::command::{self, CommandId, FanOut, Flags, Local, Route, Sort, ids};
+use crate::config;
 use crate::engine::core::routing::walk;
 use crate::engine::core::servers::flush::flush_request;
 use crate::engine::core::{Call, Core, Flow, is_reserved, runs_script};
@@ -18,6 +19,15 @@ impl Transaction {
         self.bytes.extend_from_slice(bytes);
         self.requests += 1;
         self.queue.push(Queued::Server { command, end: self.bytes.len() });
+    }
+
+    /// Makes the last listings run in their places, because they must not see the next request.
+    fn place_listings(&mut self) {
+        for (index, command, bytes) in self.listings.drain(..) {
+            self.bytes.extend(bytes);
+            (self.requests, self.has_keyless) = (self.requests + 1, true);
+            self.queue[index] = Queued::Server { command, end: self.bytes.len() };
+        }
     }
 }
 
@@ -140,6 +150,7 @@ impl Transactions {
         }
         let held = request.bytes.len();
         self.enqueue_request(core, session, id, held, |transaction| {
+            transaction.place_listings();
             args().for_each(|key| transaction.slots.insert(slots::slot(key)));
             transaction.has_keyless |= keys.is_empty();
             if !walk::is_walk(id) {
@@ -164,6 +175,7 @@ impl Transactions {
             return self.queue_after(core, call);
         };
         self.enqueue_request(core, session, id, bytes.len(), |transaction| {
+            transaction.place_listings();
             transaction.has_keyless = true;
             transaction.add(id, &bytes);
         })
@@ -171,14 +183,19 @@ impl Transactions {
 
     fn queue_listing(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
         let Call { session, id, request } = call;
-        let is_of_node = !core.share_of(session).is_all();
-        if is_of_node || !core.is_whole(self.next_database(core, session)) {
+        let is_whole = core.is_whole(self.next_database(core, session));
+        let may_divide = core.settings.config.transactions == config::Transactions::Split;
+        let has_place = is_whole || may_divide || core.routes.has_one_server();
+        if !has_place || !core.share_of(session).is_all() {
             return self.queue_after(core, call);
         }
         let bytes = listing::request_for(request);
         self.enqueue_request(core, session, id, bytes.len(), |transaction| {
-            transaction.has_keyless = true;
-            transaction.add(id, &bytes);
+            transaction.listings.push((transaction.queue.len(), id, bytes));
+            transaction.queue.push(Queued::After(request.bytes.to_vec()));
+            if is_whole {
+                transaction.place_listings();
+            }
         })
     }
 
@@ -210,7 +227,7 @@ impl Transactions {
 pub(super) fn refusal_of_queue(core: &Core, transaction: &Transaction) -> Option<String> {
     let mut for_all = transaction.commands().filter(|command| concerns_all(*command));
     let mut refusal = for_all.find_map(|command| core.refusal(command));
-    let needs_whole = |id: CommandId| id.is_of_database() || is_listing(id);
+    let needs_whole = |id: CommandId| id.is_of_database();
     if transaction.commands().any(needs_whole) {
         transaction.each(|item| match item {
             Item::Request(id, _, database) if needs_whole(id) && !core.is_whole(database) => {
