@@ -116,8 +116,8 @@ async fn record(shared: &Shared, result: &pb::BackupResult) {
     }
 }
 
-/// Deletes what the good backup `newest` makes needless.
-async fn prune(shared: &Shared, newest: &pb::BackupResult, keep: Option<Duration>) {
+/// Deletes what the good backup `newest` makes needless. See [`retention::prune`].
+async fn prune(shared: &Shared, newest: &pb::BackupResult, keep: Option<Duration>, count_min: u64) {
     let pruned = async {
         let store = match keep {
             Some(_) => shared.claim(&newest.url, Kind::Scheduled).await?,
@@ -130,7 +130,7 @@ async fn prune(shared: &Shared, newest: &pb::BackupResult, keep: Option<Duration
         shared.after_clocks(is_certain).await;
         let keep = keep.filter(|_| is_certain());
         let oldest_ms = keep.map_or(0, |it| moment::now().saturating_sub(it.as_millis() as u64));
-        retention::prune(&store, &newest.series, is_running, oldest_ms).await
+        retention::prune(&store, &newest.series, is_running, (oldest_ms, count_min)).await
     };
     if let Err(error) = pruned.await {
         tracing::warn!("old backups are not deleted: {error}");
@@ -170,7 +170,7 @@ pub(super) async fn make_ordered(shared: Arc<Shared>) {
         };
         record(&shared, &pb::BackupResult { id: *id, ..result.clone() }).await;
         if result.failure.is_empty() {
-            prune(&shared, &result, None).await;
+            prune(&shared, &result, None, 0).await;
         }
         shared.until(|view| view.backups.ordered.as_ref() != Some(order)).await;
     }
@@ -205,18 +205,21 @@ pub(super) async fn follow_schedules(shared: Arc<Shared>) {
 /// Deletes expired backups after each base and each new schedule, and while the store fails,
 /// because it may be full of them.
 async fn keep_pruning(shared: &Shared) {
+    let is_failing = || {
+        !shared.failure.lock().is_empty()
+            || shared.retried(Kind::Scheduled).is_some()
+            || shared.runs().iter().any(|run| !run.work().trouble.is_empty())
+    };
     loop {
         let view = shared.view();
         let pb::Backups { schedule, last_scheduled, .. } = &view.backups;
         if let (Some(plan), Some(last)) = (schedule, last_scheduled) {
             let keep_s = if plan.is_restored { u64::MAX / 1000 } else { plan.keep_s };
-            prune(shared, last, Some(Duration::from_secs(keep_s))).await;
+            // All clocks of a product on one machine jump together, but the number of its backups
+            // does not. A full store cannot reach that number.
+            let count_min = if is_failing() { 0 } else { keep_s / plan.every_s.max(1) };
+            prune(shared, last, Some(Duration::from_secs(keep_s)), count_min).await;
         }
-        let is_failing = || {
-            !shared.failure.lock().is_empty()
-                || shared.retried(Kind::Scheduled).is_some()
-                || shared.runs().iter().any(|run| !run.work().trouble.is_empty())
-        };
         let fails = async {
             while !is_failing() {
                 sleep(PAUSE_MIN).await;

@@ -52,12 +52,13 @@ impl Cover {
 }
 
 /// Deletes series before `newest`, if that is intact: those that were never completed, and the
-/// scheduled ones that are not needed to go back to `oldest_ms`.
+/// scheduled ones that are not needed to go back to `oldest_ms`. The newest `count_min` scheduled
+/// ones stay, whatever their times are.
 pub(super) async fn prune(
     store: &Store,
     newest: &str,
     is_running: impl Fn(&SeriesName) -> bool,
-    oldest_ms: u64,
+    (oldest_ms, count_min): (u64, u64),
 ) -> Result<()> {
     let Some(newest) = SeriesName::parse(newest) else { return Ok(()) };
     let good = Series::read(store, newest.clone()).await?;
@@ -73,17 +74,22 @@ pub(super) async fn prune(
     }
     older.sort_by_key(Series::first_timeline);
     cover.offer(good, oldest_ms);
+    let mut kept = 1;
     for series in older.into_iter().rev() {
         let is_manual = series.name.kind == Kind::Manual;
         let is_needless = match series.ranges().is_empty() && series.missing.is_none() {
             // A manual backup that has lost its log may still be worth something.
             true => !is_manual || !series.log.is_empty(),
-            false => !is_manual && series.last_ms < oldest_ms && cover.is_intact(store).await,
+            false => {
+                let is_old = series.last_ms < oldest_ms && kept >= count_min;
+                !is_manual && is_old && cover.is_intact(store).await
+            }
         };
         if is_needless {
             tracing::info!("deleting the backup {}", store.url(&series.name.to_string()));
             delete(store, &series.name).await?;
         } else {
+            kept += u64::from(!is_manual);
             cover.offer(series, oldest_ms);
         }
     }
@@ -164,7 +170,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backup_is_deleted_only_if_a_later_one_can_be_read() {
+    async fn a_backup_is_deleted_only_if_enough_later_ones_exist_and_one_can_be_read() {
         let names = ["20261227T052007.000Z-continuous", "20261227T052008.220Z-continuous"];
         let folder = tempfile::tempdir().expect("a folder");
         let [older, newer] = names.map(|name| folder.path().join(name));
@@ -182,9 +188,13 @@ mod tests {
         let whole = fs::read(&snapshot).expect("a file");
         let mut altered = whole.clone();
         altered[whole.len() / 2] ^= 1;
-        for (content, is_kept) in [(altered, true), (whole, false)] {
+        for (content, count_min, is_kept) in
+            [(&altered, 0, true), (&whole, 2, true), (&whole, 1, false)]
+        {
             fs::write(&snapshot, content).expect("it can be written");
-            prune(&store, names[1], |_| false, u64::MAX).await.expect("it can be read");
+            prune(&store, names[1], |_| false, (u64::MAX, count_min))
+                .await
+                .expect("it can be read");
             assert_eq!(older.exists(), is_kept);
         }
     }
