@@ -344,20 +344,14 @@ impl Session {
         let mut bar = MoveBar::new(self.output.is_for_people());
         let mut moves = first.clone();
         let (began, mut report) = (Instant::now(), WaitReport::new(Kind::Move));
-        loop {
-            let progress = Progress::of(&awaited, &first, &moves);
+        let mut progress = Progress::of(&awaited, &first, &moves);
+        while !progress.is_over() {
             bar.show(&self.output, &moves, &progress)?;
-            if progress.is_over() {
-                break;
-            }
             tokio::time::sleep((began.elapsed() / 20).clamp(LOOK_MIN, LOOK_EVERY)).await;
             report.update(self).await?;
             moves = self.moves().await?;
+            progress = Progress::of(&awaited, &first, &moves);
         }
-        bar.finish();
-        let Progress { evicted, unsafe_moves, .. } = Progress::of(&awaited, &first, &moves);
-        self.warn_of_evictions(evicted);
-        refuse_lost(&unsafe_moves)?;
         let slots = self.list_slots().await?.slots;
         let is_there =
             |slot: u32, gid| slots.get(slot as usize).is_some_and(|slot| slot.group == gid);
@@ -366,6 +360,11 @@ impl Session {
             .filter(|(slot, gid)| !is_there(**slot, **gid))
             .map(|(slot, _)| *slot)
             .collect();
+        progress.slots_stayed = stayed.len().saturating_sub(progress.slots_left());
+        bar.show(&self.output, &moves, &progress)?;
+        bar.finish();
+        self.warn_of_evictions(progress.evicted);
+        refuse_lost(&progress.unsafe_moves)?;
         if !stayed.is_empty() {
             let why = stayed.iter().filter_map(|slot| slots.get(*slot as usize));
             let why = why.map(|slot| slot.given_up.as_str()).find(|why| !why.is_empty());

@@ -22,6 +22,8 @@ pub(crate) const QUIET: Duration = Duration::from_millis(500);
 pub(crate) struct Progress {
     slots: usize,
     slots_left: usize,
+    /// How many slots have no move any more, and are not at their targets.
+    pub(crate) slots_stayed: usize,
     keys: u64,
     bytes: u64,
     keys_a_second: u64,
@@ -76,6 +78,7 @@ impl Progress {
         Self {
             slots: awaited.len(),
             slots_left: open.len(),
+            slots_stayed: 0,
             // The counters start at 0 with each new leader.
             keys: now.keys_moved.checked_sub(first.keys_moved).unwrap_or(now.keys_moved),
             bytes: now.bytes_moved.checked_sub(first.bytes_moved).unwrap_or(now.bytes_moved),
@@ -94,8 +97,12 @@ impl Progress {
             || self.unsafe_moves.iter().any(|one| one.lost)
     }
 
+    pub(crate) fn slots_left(&self) -> usize {
+        self.slots_left
+    }
+
     fn slots_done(&self) -> usize {
-        self.slots - self.slots_left.min(self.slots)
+        self.slots.saturating_sub(self.slots_left + self.slots_stayed)
     }
 
     fn words(&self) -> String {
