@@ -83,7 +83,7 @@ impl State {
             self.as_v2 = None;
         }
         if changes::may_be_seen_by_proxies(change) {
-            self.renew_topology();
+            self.renew_topology(change);
         }
         self.remember(index, command, change, proxy_id);
         if matches!(change, Change::ProductCreate(_)) && self.as_v2.is_none() {
@@ -118,7 +118,7 @@ impl State {
         })
     }
 
-    fn renew_topology(&mut self) {
+    fn renew_topology(&mut self, change: &Change) {
         let mut topology = topology::of(&self.data);
         if topology.moves.is_some() != self.topology.moves.is_some() {
             // No epoch begins because the rules of version 1 for moves come or go.
@@ -128,6 +128,9 @@ impl State {
             self.data.epoch += 1;
             topology.epoch = self.data.epoch;
             self.topology = topology;
+            if !matches!(change, Change::UsersChange(_)) {
+                self.epoch_before_users = self.data.epoch;
+            }
         }
     }
 

@@ -86,6 +86,8 @@ pub struct State {
     /// [`old_versions`].
     as_v2: Option<Box<State>>,
     undone: Vec<UndoneMove>,
+    /// After this epoch, only users have changed. It is not stored, so members may differ.
+    epoch_before_users: u64,
 }
 
 impl Default for State {
@@ -107,7 +109,8 @@ impl State {
     fn of(mut data: pb::State) -> Self {
         let retries = Retries::from_list(std::mem::take(&mut data.remembered));
         let topology = topology::of(&data);
-        let mut state = Self { data, topology, retries, as_v2: None, undone: Vec::new() };
+        let (epoch_before_users, undone) = (data.epoch, Vec::new());
+        let mut state = Self { data, topology, retries, as_v2: None, undone, epoch_before_users };
         state.as_v2 = state.read_as_v2();
         state
     }
@@ -116,6 +119,13 @@ impl State {
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.data.epoch
+    }
+
+    /// The present epoch if nothing but users has changed since `epoch`, and else `epoch`.
+    #[must_use]
+    pub fn epoch_past_users(&self, epoch: u64) -> u64 {
+        let is_current = (self.epoch_before_users..=self.data.epoch).contains(&epoch);
+        if is_current { self.data.epoch } else { epoch }
     }
 
     /// The state without the remembered requests.

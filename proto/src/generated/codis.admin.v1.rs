@@ -27,6 +27,9 @@ pub struct Call {
     /// Only the leader sets it, for its own calls.
     #[prost(message, optional, tag = "5")]
     pub goal_step: ::core::option::Option<super::super::meta::v1::GoalStep>,
+    /// Changes of users since `expect_epoch` are no reason to refuse the change.
+    #[prost(bool, tag = "6")]
+    pub ignores_users: bool,
 }
 /// The reply to a successful change.
 #[derive(Clone, PartialEq, ::prost::Message)]

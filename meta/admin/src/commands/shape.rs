@@ -267,12 +267,14 @@ impl Session {
             let mut expect_epoch = plan.epoch;
             if let Some(users_change) = users_change {
                 // If another change comes between, the goal is planned again.
-                self.change_users(users_change).await?;
-                expect_epoch += 1;
+                if self.change_users(users_change).await? == expect_epoch + 1 {
+                    expect_epoch += 1;
+                }
             }
             let Some(change) = plan.change else { return Ok(()) };
             let number = change.goal.as_ref().map_or(0, |goal| goal.number);
-            let call = self.named().map(|call| api::Call { expect_epoch, ..call });
+            let call =
+                self.named().map(|call| api::Call { expect_epoch, ignores_users: true, ..call });
             match self
                 .client
                 .call(api::ChangeRequest::new(call, Change::GoalSet(change)), Api::change)

@@ -171,7 +171,7 @@ impl Session {
                 change.remove.push(name);
             }
         }
-        self.change_users(change).await
+        self.change_users(change).await.map(drop)
     }
 
     /// False while a proxy may still have a user that is removed. The command can then be repeated.
@@ -193,8 +193,8 @@ impl Session {
         }
     }
 
-    /// Makes a change. It fails unless all proxies have it.
-    pub(super) async fn change_users(&mut self, change: meta::UsersChange) -> Result<(), Failure> {
+    /// Makes a change. It fails unless all proxies have it. Returns its epoch.
+    pub(super) async fn change_users(&mut self, change: meta::UsersChange) -> Result<u64, Failure> {
         let what =
             codis_problems::english(&describe(&meta::command::Change::UsersChange(change.clone())));
         let call = Some(self.client.change(PROXIES_WAIT.min(self.timeout / 2)));
@@ -204,7 +204,8 @@ impl Session {
             Some(behind) => Err(Failure::Said(output::problem(behind))),
             None => self
                 .output
-                .line("codis.admin.v1.Changed", &changed, || output::changed(&what, &changed)),
+                .line("codis.admin.v1.Changed", &changed, || output::changed(&what, &changed))
+                .map(|()| changed.epoch),
         }
     }
 }

@@ -137,6 +137,22 @@ async fn a_change_that_expects_another_epoch_is_aborted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_change_can_ignore_that_users_have_changed_since_its_epoch_and_nothing_else() {
+    let member = Member::alone().await;
+    member.make_group(1, &["a:1"]).await;
+    let expect_epoch = member.epoch().await;
+    let rules = vec!["reset".to_owned(), "on".to_owned()];
+    let edits = vec![pb::UserEdit { name: "shop".into(), rules, ..Default::default() }];
+    let change = Some(pb::UsersChange { edits, remove: Vec::new() });
+    member.admin().change_users(api::ChangeUsersRequest { call: None, change }).await.expect("set");
+    for (slot, ignores_users, is_made) in [(0, false, false), (0, true, true), (1, true, false)] {
+        let call = Some(api::Call { expect_epoch, ignores_users, ..Default::default() });
+        let request = api::AssignSlotsRequest { call, beg: slot, end: slot, gid: 1 };
+        assert_eq!(member.admin().assign_slots(request).await.is_ok(), is_made, "{slot}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_retry_with_its_request_id_does_not_run_again() {
     let member = Member::alone().await;
     let mut admin = member.admin();

@@ -88,7 +88,12 @@ pub(super) async fn make(
     change: Change,
     deadline: Instant,
 ) -> Result<pb::Outcome, Status> {
-    Ok(serving.node.submit(request_id(call)?, command(call, change), deadline).await?)
+    let mut command = command(call, change);
+    if let (true, epoch @ 1..) = (call.ignores_users, call.expect_epoch) {
+        let past_users = serving.node.read_stale(move |state| state.epoch_past_users(epoch));
+        command.expect_epoch = past_users.await?;
+    }
+    Ok(serving.node.submit(request_id(call)?, command, deadline).await?)
 }
 
 /// The command for a change with these options.

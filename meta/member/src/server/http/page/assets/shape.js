@@ -78,7 +78,8 @@ async function carryOut(review) {
   for (let attempt = 1; ; attempt += 1) {
     const { change: goal, epoch, steps } = review.plan;
     try {
-      return await change('Change', { command: { goal_set: goal }, call: { expect_epoch: epoch } });
+      const call = { expect_epoch: epoch, ignores_users: true };
+      return await change('Change', { command: { goal_set: goal }, call });
     } catch (error) {
       if (!(error instanceof Refused) || error.refusal !== 'EPOCH_CONFLICT') throw error;
       review.plan = await planShape(review);
