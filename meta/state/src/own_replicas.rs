@@ -23,6 +23,14 @@ pub fn of(data: &pb::State, group: &pb::Group) -> Option<pb::OwnReplicas> {
     is_known.then(|| pb::OwnReplicas { names: names(own), counts_outside, ignored })
 }
 
+/// The same with all replicas of a group, whether or not they are in step.
+#[must_use]
+pub fn all_of(group: &pb::Group) -> Option<pb::OwnReplicas> {
+    let names = group.servers.iter().skip(1).map(|server| server.listed_as.clone()).collect();
+    let is_known = group.servers.iter().any(|server| !server.listed_as.is_empty());
+    is_known.then(|| pb::OwnReplicas { names, ..pb::OwnReplicas::default() })
+}
+
 /// Which of a master's replicas count. `listed` has their names, the slowest first.
 #[must_use]
 pub fn counted(own: &pb::OwnReplicas, listed: &[String]) -> Vec<bool> {

@@ -26,7 +26,7 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 enum Safe {
     /// The target's append-only file.
     InAof,
-    /// One of the target's replicas.
+    /// One of the replicas of the target's group.
     AtReplica,
     /// This many replicas, because clients were told that their writes are on as many.
     AtReplicas(u32),
@@ -140,8 +140,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         safe: Safe,
     ) -> Result<(), Trouble> {
         let count_min = if let Safe::AtReplicas(count) = safe { count as usize } else { 1 };
-        let (group, by_acks) = (target.group, matches!(safe, Safe::AtReplicas(_)));
-        let own = move |state: &pb::State| own_replicas::of(state, state.groups.get(&group)?);
+        let group = target.group;
+        let own = move |state: &pb::State| match safe {
+            Safe::InAof => None,
+            Safe::AtReplica => own_replicas::all_of(state.groups.get(&group)?),
+            Safe::AtReplicas(_) => own_replicas::of(state, state.groups.get(&group)?),
+        };
         let most = WAIT_MAX.min(rules.deadline);
         let until = self.net.now() + most;
         let (mut marker, mut outside) = (Some(self.marker()), 0);
@@ -150,7 +154,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 Safe::InAof => request(&["WAITAOF", "1", "0", WAIT_MS]),
                 _ => request(&["WAIT", &(count_min + outside).to_string(), WAIT_MS]),
             };
-            let own = if by_acks { self.member.read_stale(own).await? } else { None };
+            let own = self.member.read_stale(own).await?;
             let list = own.as_ref().map(|_| request(&["INFO", "replication"]));
             let asked = marker.take().into_iter().chain([wait]).chain(list).collect();
             let mut answers = link.all_well_in(0, asked, CALL_MAX).await?;
@@ -163,7 +167,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             if counted >= count_min + outside {
                 return Ok(());
             }
-            if safe == Safe::AtReplica && online_replicas(link).await? == 0 {
+            if safe == Safe::AtReplica && online_replicas(link).await? <= outside {
                 let Some(replica) = self.expected_replica(group).await? else { return Ok(()) };
                 let address = replica.clone();
                 let is_away = move |state: &pb::State| maintenance::has_server(state, &address);

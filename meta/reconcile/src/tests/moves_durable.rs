@@ -267,6 +267,26 @@ async fn old_copies_stay_while_their_owner_has_no_replica_online() {
     assert_eq!(count(&from), 0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_outside_the_group_does_not_let_slots_be_handed_over() {
+    let (from, to, own, outside) = (redis(), redis(), redis(), redis());
+    fill(&from, 0, KEYS);
+    replicate(&own, &to);
+    let meta = meta_of(&[&from], &[&to, &own]).await;
+    let _drive = meta.drive("");
+    let is_named = async || !meta.state().await.groups[&2].servers[1].listed_as.is_empty();
+    until("the leader knows the replica's name", is_named).await;
+    replicate(&outside, &to);
+    own.process().freeze();
+    queue(&meta, 0, 1023, 2).await;
+    let has_ended =
+        async || meta.state().await.slots[0].group == 2 || !failure(&meta, 0).await.is_empty();
+    until("the first attempt ends", has_ended).await;
+    assert_eq!(meta.state().await.slots[0].group, 1);
+    own.process().thaw();
+    at_rest(&meta).await;
+}
+
 /// Writes keys of 64 kB that cannot be compressed.
 fn fill_with_noise(server: &Redis, megabytes: usize) {
     let mut client = server.client();
