@@ -147,6 +147,11 @@ table! { ();
          or run `codis-admin risk acknowledge --code ReplicasTooSmall --gid {group}`"
         "{server} 的数据量超过了其 maxmemory，成为主节点后会淘汰键或拒绝写入：请调高该值，\
          或运行 `codis-admin risk acknowledge --code ReplicasTooSmall --gid {group}`";
+    SuccessorTooNew { server, needed }
+        "too few servers of the group can read the snapshots of {server}, so writes would fail for lack of replicas: \
+         upgrade servers until {needed} can follow it, or lower write_acks and min-replicas-to-write for the upgrade"
+        "该组中能读取 {server} 快照的服务器太少，写入会因从节点不足而失败：\
+         请先升级，直到有 {needed} 台服务器能跟随它，或在升级期间调低 write_acks 和 min-replicas-to-write";
     SuccessorClockAhead { server, master, seconds }
         "the clock of {server} is {seconds} s ahead of that of {master}, so as the master it would expire keys early: \
          synchronise the clocks"

@@ -180,6 +180,11 @@ rows! {
         "a replica with more data than its `maxmemory`, if its master has a higher limit"
         "it is a note in `status`, and can be promoted"
         "it fails `status --check`, and its planned promotion is refused, until `risk acknowledge`";
+    /// Whether a planned promotion must leave the group as many replicas as its writes need.
+    guards_needed_replicas: bool = false, since V6 true,
+        "a replica whose release is too new for the replicas that writes need"
+        "it can be promoted, and writes fail until these are upgraded"
+        "its planned promotion is refused, unless the master is about to stop";
     /// Whether a clock that is off is a warning, and refuses what would lose keys by it.
     guards_clocks: bool = false, since V6 true,
         "a machine whose clock is off by over 2 s"

@@ -241,6 +241,7 @@ async fn preparing<M: Member, S: Masters>(
                     master.has(Finding::StreamStopped) || master.has(Finding::NoUsers);
                 check_both(view, &master, &target)?;
                 view.refuse_clock_ahead(&master, &target)?;
+                view.refuse_too_new(&master, &target, &context.polled())?;
                 view.refuse_too_small(&master, &target)
             });
             if let Err(reason) = fit {

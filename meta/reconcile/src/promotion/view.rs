@@ -1,5 +1,7 @@
 //! A promotion as the state has it.
 
+use std::collections::BTreeMap;
+
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::compatibility::Compatibility;
@@ -10,7 +12,8 @@ use crate::failover::group::Group;
 use crate::fence::barriers;
 use crate::risks;
 use crate::server::recency::Recency;
-use crate::server::{Observation, is_incomplete};
+use crate::server::versions::can_follow;
+use crate::server::{Observation, Polled, is_incomplete};
 use crate::timeouts::{Distance, Timeouts};
 
 /// A promotion as recorded in the state, with everything needed to drive it.
@@ -43,6 +46,8 @@ pub(super) struct View {
     must_fit: bool,
     /// The target must not expire keys early.
     guards_clocks: bool,
+    /// The replicas that writes need must be able to follow the target.
+    guards_replicas: bool,
     /// The epoch of the whole state.
     pub(super) state_epoch: u64,
 }
@@ -75,6 +80,7 @@ impl View {
             shutdown: promotion.failover.as_ref().is_some_and(|failover| failover.shutdown),
             must_fit: risks::must_fit_successor(state, id),
             guards_clocks: Compatibility::of(state).guards_clocks(),
+            guards_replicas: Compatibility::of(state).guards_needed_replicas(),
             state_epoch: state.epoch,
         })
     }
@@ -142,6 +148,26 @@ impl View {
         };
         let seconds = (ahead_ms + 500) / 1000;
         Err(reason!(SuccessorClockAhead { server: self.target, master: self.previous, seconds }))
+    }
+
+    /// The same for a target that too few servers could follow, so that it would refuse writes.
+    pub(super) fn refuse_too_new(
+        &self,
+        master: &Observation,
+        target: &Observation,
+        polls: &BTreeMap<String, Polled>,
+    ) -> Result<(), Reason> {
+        let needed = u64::from(self.servers.acks).max(target.min_replicas().unwrap_or(0));
+        let others = self.servers.replicas.iter().filter(|it| it.address != self.target);
+        let others = others.map(|server| polls.get(&server.address).map(|polled| &polled.last));
+        let follow =
+            others.chain([Some(master)]).map(|it| it.is_none_or(|it| can_follow(it, target)));
+        let (able, unable): (Vec<bool>, Vec<bool>) = follow.partition(|can| *can);
+        let is_short = !unable.is_empty() && (able.len() as u64) < needed;
+        match self.guards_replicas && !master.is_stopping() && is_short {
+            true => Err(reason!(SuccessorTooNew { server: self.target, needed })),
+            false => Ok(()),
+        }
     }
 
     /// The server whose last write the target waits for.

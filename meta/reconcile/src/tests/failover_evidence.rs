@@ -72,6 +72,28 @@ async fn a_master_that_only_a_proxy_cannot_reach_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_replica_is_not_promoted_if_writes_need_a_replica_and_none_could_follow_it() {
+    let start = |name| {
+        let program = Some(release_for("mixed releases", name)?);
+        let args = ["--repl-diskless-sync-delay", "0"].map(str::to_owned).into();
+        Some(Redis::start_with(RedisOptions { program, args, ..RedisOptions::default() }))
+    };
+    let [Some(old), Some(new)] = ["redis-7.0", "redis-8.8"].map(start) else { return };
+    replicate(&new, &old);
+    let meta = Meta::with_group(&[&old.address(), &new.address()]).await;
+    let _drive = meta.drive("");
+    for (needed, master) in [("1", &old), ("0", &new)] {
+        new.client().call(&["CONFIG", "SET", "min-replicas-to-write", needed]);
+        let is_known = async || !meta.group_1().await.servers[1].run_id.is_empty();
+        until("the leader knows the replica", is_known).await;
+        meta.promote(&new.address()).await;
+        let group = meta.settled().await;
+        assert_eq!(group.servers[0].address, master.address(), "{}", group.promotion_failure);
+        assert_eq!(group.promotion_failure.contains("lack of replicas"), needed == "1");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_older_replica_gets_the_last_writes_of_a_newer_one_and_becomes_the_master() {
     let start = |name| {
         let program = Some(release_for("mixed releases", name)?);
