@@ -11,9 +11,6 @@ use std::time::Duration;
 /// The leader's polls need this long to find that a server is far away.
 const MEASURED_AFTER: Duration = Duration::from_secs(4);
 
-/// The longest delay at which the manual says that slots move.
-const MOVES_DELAY_MAX: Duration = Duration::from_millis(30);
-
 /// Connects a machine in the region that the setup has for it.
 pub(crate) fn host(network: &Network, setup: &Setup) -> Host {
     let host = network.host();
@@ -31,19 +28,16 @@ pub(crate) fn delay(setup: &Setup) -> Duration {
     setup.regions.map_or(Duration::ZERO, |regions| regions.delay)
 }
 
-/// How long an operation, or the healing after it, may take. A move has hundreds of round trips.
+/// How long an operation, or the healing after it, may take. Each attempt of a move has about
+/// 200 round trips.
 pub(crate) fn patience(setup: &Setup) -> Duration {
-    PATIENCE + delay(setup) * 600
+    PATIENCE + delay(setup) * 1500
 }
 
 /// Moves the regions apart.
-pub(crate) fn begin(cluster: &Cluster, moves_slots: bool) {
+pub(crate) fn begin(cluster: &Cluster) {
     if let Some(regions) = cluster.setup.regions {
-        cluster.network.set_delay(regions.delay.min(if moves_slots {
-            MOVES_DELAY_MAX
-        } else {
-            Duration::MAX
-        }));
+        cluster.network.set_delay(regions.delay);
         sleep(MEASURED_AFTER);
     }
 }

@@ -69,6 +69,7 @@ pub(crate) enum Addresses {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Round {
     pub(crate) change: Reshape,
+    pub(crate) beside: Option<Beside>,
     pub(crate) fault: Option<Fault>,
     pub(crate) choices: u64,
 }
@@ -200,12 +201,23 @@ pub(crate) enum Persistence {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Episode {
     pub(crate) operation: Option<Operation>,
+    pub(crate) beside: Option<Beside>,
     pub(crate) fault: Option<Fault>,
     /// What the group is in the middle of when the operation begins and the fault strikes.
     pub(crate) during: Option<Transition>,
     /// When the fault strikes, from the start of the operation; `None` for right after its end.
     pub(crate) fault_after: Option<Duration>,
     /// Seeds the choices that depend on the state: groups, servers and durations.
+    pub(crate) choices: u64,
+}
+
+/// A second operation, which runs to its end while slots move, before any fault.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Beside {
+    pub(crate) operation: Operation,
+    /// From the start of the first one.
+    pub(crate) after: Duration,
+    /// Seeds the choice of its group and its server.
     pub(crate) choices: u64,
 }
 
@@ -280,6 +292,10 @@ pub(crate) enum Disk {
 }
 
 impl Setup {
+    fn has_one_release(&self) -> bool {
+        self.groups.iter().flatten().all(|release| *release == self.groups[0][0])
+    }
+
     /// Whether a server may evict a key.
     pub(crate) fn may_evict(&self, expires: bool) -> bool {
         self.memory != Memory::Roomy
@@ -296,7 +312,7 @@ impl Setup {
     /// data is newer, and any server must be able to become the master of any other.
     pub(crate) fn restarts_unattended(&self, how: Move) -> bool {
         let Replication { replicaof, priorities, .. } = self.replication;
-        let has_one_release = self.groups.iter().flatten().all(|it| *it == self.groups[0][0]);
+        let has_one_release = self.has_one_release();
         let is_dated = how.disk == Disk::Lost
             || self.persistence != Persistence::Snapshots && !self.may_evict(false);
         let is_free = has_one_release && replicaof.is_none() && !priorities && !self.config_renamed;
@@ -336,9 +352,9 @@ pub(crate) fn plan(seed: u64, installed: &[Release], wants_standby: bool) -> Pla
     setup.regions = regions(&mut Rng::with_seed(seed.rotate_left(32) ^ 3));
     let clocks = [(3, None), (3, Some(Victim::Leader)), (1, Some(Victim::Proxy))];
     setup.wrong_clock = weighted(&mut Rng::with_seed(seed.rotate_left(32) ^ 4), &clocks);
-    let (fault, during, fault_after) = Default::default();
+    let (beside, fault, during, fault_after) = Default::default();
     let operation = Some(Operation::Promote);
-    let promotion = Episode { operation, fault, during, fault_after, choices: seed };
+    let promotion = Episode { operation, beside, fault, during, fault_after, choices: seed };
     let episodes = (0..EPISODES).map(|_| episode(rng, &setup)).chain([promotion]).collect();
     let import = percent(rng, if setup.memory == Memory::Roomy { 80 } else { 30 })
         .then(|| import(rng, installed));
@@ -346,7 +362,7 @@ pub(crate) fn plan(seed: u64, installed: &[Release], wants_standby: bool) -> Pla
     let import =
         import.filter(|_| !(setup.memory == Memory::Full && setup.may_run_out_of_memory()));
     // A server that evicts or refuses writes would make transfers fail by itself.
-    let has_one_release = setup.groups.iter().flatten().all(|it| *it == setup.groups[0][0]);
+    let has_one_release = setup.has_one_release();
     let backups = (setup.memory == Memory::Roomy && has_one_release).then(|| rng.u64(..));
     // Slots must be able to move in both directions.
     let can_reshape = has_one_release && !setup.may_run_out_of_memory() && percent(rng, 60);
@@ -416,7 +432,24 @@ fn round(rng: &mut Rng, setup: &Setup, change: Reshape) -> Round {
         (on_servers, Some(Fault::Freeze(Master))),
         (on_servers, Some(Fault::Kill(Replica, Disk::Lost))),
     ];
-    Round { change, fault: weighted(rng, &faults), choices: rng.u64(..) }
+    let (fault, choices) = (weighted(rng, &faults), rng.u64(..));
+    // A further replica would not be the declared shape.
+    let beside = beside(choices, setup)
+        .filter(|it| change != Reshape::Replace && it.operation != Operation::AddReplica);
+    Round { change, beside, fault, choices }
+}
+
+fn beside(choices: u64, setup: &Setup) -> Option<Beside> {
+    let rng = &mut Rng::with_seed(choices.rotate_left(32));
+    // With two releases, another master would change whether slots can move.
+    let operations = [
+        (4, None),
+        (4 * u32::from(setup.has_one_release()), Some(Operation::Promote)),
+        (1, Some(Operation::Sync)),
+        (1, Some(Operation::AddReplica)),
+    ];
+    let after = Duration::from_millis(rng.u64(..if setup.gentle_moves { 2000 } else { 300 }));
+    Some(Beside { operation: weighted(rng, &operations)?, after, choices: rng.u64(..) })
 }
 
 fn import(rng: &mut Rng, installed: &[Release]) -> Import {
@@ -568,7 +601,9 @@ fn episode(rng: &mut Rng, setup: &Setup) -> Episode {
     let delay = Duration::from_millis(rng.u64(..if setup.gentle_moves { 4000 } else { 600 }));
     let fault_after = (operation.is_some() && rng.bool()).then_some(delay);
     let fault = has_fault.then(|| fault(rng, setup));
-    let episode = Episode { operation, fault, during: None, fault_after, choices: rng.u64(..) };
+    let choices = rng.u64(..);
+    let beside = beside(choices, setup).filter(|_| operation.is_some_and(Operation::moves_slots));
+    let episode = Episode { operation, beside, fault, during: None, fault_after, choices };
     let rng = &mut Rng::with_seed(!episode.choices);
     let chance = match operation {
         None => 65,
@@ -594,6 +629,8 @@ fn with_transition(rng: &mut Rng, setup: &Setup, episode: Episode) -> Episode {
     Episode {
         during: Some(weighted(rng, &transitions)),
         fault: Some(weighted(rng, &faults)),
+        // It would end the transition.
+        beside: None,
         // The move may wait for the replicas.
         fault_after: episode.operation.map(|_| Duration::from_secs(6)),
         ..episode
@@ -639,6 +676,7 @@ impl fmt::Display for Plan {
 impl fmt::Display for Episode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.during.iter().try_for_each(|during| write!(f, "during {during:?}: "))?;
+        self.beside.iter().try_for_each(|it| write!(f, "with {:?} beside: ", it.operation))?;
         match (self.operation, self.fault, self.fault_after) {
             (Some(operation), Some(fault), Some(after)) => {
                 write!(f, "{operation:?}, and {after:?} after its start {fault:?}")

@@ -186,7 +186,7 @@ impl History {
             // The earlier ones may have been evicted.
             self.clients.load_collections();
         }
-        distance::begin(&self.cluster, moves);
+        distance::begin(&self.cluster);
         clocks::step(&self.cluster, &mut Rng::with_seed(!episode.choices ^ 1));
         self.standby.iter_mut().for_each(|standby| standby.begin_episode(&self.cluster));
         self.clients.resume();
@@ -208,7 +208,7 @@ impl History {
         let (cluster, status) = (&mut self.cluster, &self.healed.status);
         let gid = status.slots[rng.usize(..status.slots.len())].gid;
         let (failures, master) = (self.clients.failures(), status.master(gid).to_owned());
-        distance::begin(cluster, false);
+        distance::begin(cluster);
         self.clients.resume();
         let was_busy = Strike { cluster, status, gid, is_alone: true, rng }.press(pressure)?;
         // A master with a full disk hands over all its writes.
@@ -237,16 +237,23 @@ impl History {
         // On a busy machine, a slow proxy would be fenced off.
         let deadline = if round.fault.is_some() { "2s" } else { "1m" };
         cluster.must(&format!("config set barrier_deadline={deadline}"))?;
-        distance::begin(cluster, round.change != Reshape::Replace);
+        distance::begin(cluster);
         self.clients.resume();
         let Some(declared) = shapes::begin(round.change, cluster, status, rng)? else {
             distance::end(cluster);
             return Ok(());
         };
+        // The last group may be gone soon.
+        let gids = Vec::from_iter(status.groups[..status.groups.len() - 1].iter().map(|it| it.gid));
+        let mut status = status.clone();
+        if let Some(beside) = round.beside {
+            let handed_over = operations::run_beside(beside, &gids, cluster, &status)?;
+            events.handed_over = handed_over.filter(|_| round.fault.is_none());
+            status = cluster.status()?;
+        }
         if let Some(fault) = round.fault {
             sleep(Duration::from_millis(rng.u64(..2000)));
-            // The last group may be gone by now.
-            let gid = status.groups[rng.usize(..status.groups.len() - 1)].gid;
+            let (status, gid) = (&status, gids[rng.usize(..gids.len())]);
             events.damages = Strike { cluster, status, gid, is_alone: false, rng }.run(fault)?;
         }
         declared.converge(cluster)?;
@@ -319,6 +326,11 @@ impl History {
             self.cluster.must("loss acknowledge --all")?;
         }
         self.release_old_copies()?;
+        let setup = &self.cluster.setup;
+        if setup.has_fixed_replicaof() && setup.persistence == Persistence::Snapshots {
+            // Any of them may be the master after a restart, and needs the keys that have moved.
+            self.cluster.servers_in_use().for_each(|server| server.save());
+        }
         self.standby.iter_mut().try_for_each(|standby| standby.check(&self.cluster, &self.clients))
     }
 
@@ -390,6 +402,14 @@ impl History {
             }
             None => {}
         }
+        if let Some(beside) = episode.beside {
+            let gids = [groups.source, groups.target];
+            let handed_over = operations::run_beside(beside, &gids, cluster, &status)?;
+            events.handed_over = handed_over.filter(|_| episode.fault.is_none());
+            if delay.is_some() {
+                status = cluster.status()?;
+            }
+        }
         if let Some(delay) = delay {
             sleep(delay);
         } else if let Some(running) = running.take() {
@@ -443,8 +463,13 @@ impl History {
             let slots = owners().map(|(old, new)| old.gid != new.gid && new.gid == damage.gid);
             Exposure { slots: slots.collect(), from: None, until: damage.until }
         };
-        let is_waived = self.cluster.setup.migration_durability == "none";
-        let waived: Vec<Exposure> = damages.iter().filter(|_| is_waived).map(moved_to).collect();
+        // A master that starts as a replica gives up its own snapshot, as `status` has warned.
+        let is_waived = |damage: &&Damage| {
+            let setup = &self.cluster.setup;
+            setup.migration_durability == "none"
+                || setup.has_fixed_replicaof() && matches!(damage.survives, Survives::Saved)
+        };
+        let waived: Vec<Exposure> = damages.iter().filter(is_waived).map(moved_to).collect();
         let exposure = |Damage { gid, survives, until, .. }| {
             let from = match survives {
                 Survives::Replicated if write_acks => return None,

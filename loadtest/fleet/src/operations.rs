@@ -3,13 +3,14 @@
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, last_lines, say};
 use crate::distance;
-use crate::draw::{Naming, Operation};
+use crate::draw::{Beside, Naming, Operation};
 use crate::operator::{self, POLL_INTERVAL};
 use crate::rules::{Checked, Rule};
 use crate::status::Status;
 use codis_testbed::Process;
 use fastrand::Rng;
 use std::fs;
+use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -30,6 +31,7 @@ pub(crate) struct Groups {
 #[derive(Debug)]
 pub(crate) struct Running {
     line: String,
+    log: PathBuf,
     process: Process,
     promise: Promise,
     /// The status, and the evictions of each master, before the command.
@@ -109,8 +111,29 @@ pub(crate) fn begin(
     };
     let before = (status.clone(), evictions(cluster, status));
     say(&format!("codis-admin {line}"));
-    let process = cluster.spawn(&line, &cluster.folder.join("command"));
-    Ok(Some(Running { line, process, promise, before }))
+    let log = cluster.folder.join(format!("command-{operation:?}"));
+    let process = cluster.spawn(&line, &log);
+    Ok(Some(Running { line, log, process, promise, before }))
+}
+
+/// Runs an operation in one of these groups while slots move. Returns that group if it has got
+/// another master.
+pub(crate) fn run_beside(
+    Beside { operation, after, choices }: Beside,
+    gids: &[u64],
+    cluster: &mut Cluster,
+    status: &Status,
+) -> Checked<Option<u64>> {
+    let rng = &mut Rng::with_seed(choices);
+    let gid = gids[rng.usize(..gids.len())];
+    // Without a replica, each operation would add one.
+    if status.group(gid).servers.len() < 2 && operation != Operation::AddReplica {
+        return Ok(None);
+    }
+    sleep(after);
+    let running = begin(operation, Groups { source: gid, target: gid }, cluster, status, rng)?;
+    running.map(|running| running.finish(cluster)).transpose()?;
+    Ok((operation == Operation::Promote).then_some(gid))
 }
 
 fn evictions(cluster: &Cluster, status: &Status) -> Vec<u64> {
@@ -142,19 +165,22 @@ impl Running {
 
     /// Waits for a command that no fault disturbs, and checks its result.
     pub(crate) fn finish(mut self, cluster: &Cluster) -> Checked {
+        let (began, patience) = (Instant::now(), distance::patience(&cluster.setup));
         let mut attempts_left = 3;
         while !self.wait(cluster)? {
             if self.has_obstacle(cluster) {
                 return Ok(());
             }
-            attempts_left -= 1;
+            // The table of operations refuses a promotion during a handover.
+            let is_refused = self.process.printed().contains(" is under way");
+            attempts_left -= u32::from(!is_refused || began.elapsed() > patience);
             if attempts_left == 0 {
                 let (line, output) = (&self.line, last_lines(&self.process.printed()));
                 return Err(Rule::OperationsEnd.broken(format!("`{line}` fails: {output}")));
             }
             // On a busy machine, a barrier may miss its deadline.
             sleep(Duration::from_secs(1));
-            self.process = cluster.spawn(&self.line, &cluster.folder.join("command"));
+            self.process = cluster.spawn(&self.line, &self.log);
         }
         self.check_promise(cluster)
     }
@@ -166,7 +192,14 @@ impl Running {
         match self.promise {
             Promise::Moved(groups, _) => blocks(groups.source),
             Promise::Balanced => gids().any(blocks),
-            Promise::Master(..) | Promise::Replica(..) => false,
+            // No replica could follow it, and writes need one.
+            Promise::Master(gid, ref new) => {
+                let release = |address: &String| cluster.server(address).release;
+                let mut others = status.group(gid).servers.iter().filter(|it| *it != new);
+                (cluster.setup.write_acks || cluster.setup.replication.min_replicas)
+                    && !others.any(|other| release(other).reads(release(new)))
+            }
+            Promise::Replica(..) => false,
         }
     }
 
