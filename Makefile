@@ -3,7 +3,7 @@
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
 	bench-backup bench-import bench-standby bench-overload bench-write-acks bench-users bench-instructions soak fleet \
 	bench-keys audit clients fuzz proto commands settings problems operations compatibility metrics interfaces behaviour package \
-	fixtures
+	fixtures mutations
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
 BOUND := exec setpriv --pdeathsig TERM --
@@ -112,6 +112,9 @@ soak: ## Run long fault tests, checks and simulations; CODIS_FAULT_SECONDS=600, 
 
 fleet: ## Run random histories on real servers; SEEDS=100, SEED=first, PAIRS=1, RELEASE=0.4 or OF=FOLDER
 	@$(BOUND) scripts/fleet.sh
+
+mutations: ## Break each guarantee in the work tree for a moment, and expect a test to fail; GUARANTEE=3
+	@$(BOUND) python3 loadtest/mutations/run.py $(GUARANTEE)
 
 clients: ## Test client libraries, also during faults, and 85 applications with a plain Redis and with clusters
 	@scripts/clients.sh

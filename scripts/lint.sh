@@ -20,6 +20,7 @@ mapfile -t files < <(listed)
 checks links "${files[@]}"
 
 scripts/lint-languages.sh
+python3 loadtest/mutations/run.py --check
 
 barred='^(axum|hyper|raft|tonic) '
 if cargo tree --locked -p codis-dataplane -e normal --prefix none | grep -E "$barred"; then
