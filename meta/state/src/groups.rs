@@ -201,10 +201,14 @@ pub(super) fn set_address(
                 && server.deposed.is_none()
         };
         let replicas = group.servers[1..].iter().filter(follows).map(|it| it.address.clone());
-        let replicas: Vec<String> = replicas.collect();
-        replicas.into_iter().try_for_each(|address| {
-            sync::begin(data, &pb::GroupSyncBegin { address, run_id: String::new() })
-        })
+        for address in Vec::from_iter(replicas) {
+            sync::begin(data, &pb::GroupSyncBegin { address, run_id: String::new() })?;
+        }
+        if position == 0 && data.version >= version::V6 {
+            let syncs = get_mut(data, id).servers.iter_mut().flat_map(|it| &mut it.sync);
+            syncs.for_each(|sync| sync.has_new_address = true);
+        }
+        Ok(())
     })
 }
 

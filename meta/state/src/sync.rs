@@ -65,7 +65,7 @@ pub(super) fn begin(data: &mut pb::State, change: &pb::GroupSyncBegin) -> Result
     let order = data.order_last;
     let server = server_mut(data, at);
     server.expendable_run = run_id;
-    server.sync = Some(pb::Sync { order, running: false });
+    server.sync = Some(pb::Sync { order, ..pb::Sync::default() });
     if let Some(deposed) = &mut server.deposed {
         deposed.kept = false;
     }
@@ -79,7 +79,7 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::GroupSyncAdvance) -> Re
     operations::admit(data, Wanted::Sync, &scope)?;
     operations::start(data, Wanted::Sync, &scope)?;
     identity::refuse_twins(data, &[at.0].into())?;
-    server_mut(data, at).sync = Some(pb::Sync { order: change.order, running: true });
+    server_mut(data, at).sync.iter_mut().for_each(|sync| sync.running = true);
     groups::get_mut(data, at.0).sync_steps += 1;
     Ok(())
 }

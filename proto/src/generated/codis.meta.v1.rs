@@ -1333,6 +1333,10 @@ pub struct Sync {
     /// False while the sync waits for another one.
     #[prost(bool, tag = "2")]
     pub running: bool,
+    /// The master has a new address, so a link that the server has is not enough. Since cluster
+    /// version 6.
+    #[prost(bool, tag = "3")]
+    pub has_new_address: bool,
 }
 /// A promotion of a replica to master.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

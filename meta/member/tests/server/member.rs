@@ -189,10 +189,6 @@ impl Operations for FakeServers {
         Ok(())
     }
 
-    async fn cut_off(&self, _gid: u32, addr: &str) -> OperationResult<()> {
-        Err(silent(addr))
-    }
-
     async fn release(&self, _: api::ReleaseServersRequest) -> OperationResult<api::Released> {
         Err(OperationError::NoServer)
     }

@@ -27,7 +27,7 @@ use crate::membership::{release, take_over};
 use crate::moves::{self, KeySample, SlotWeight};
 use crate::redis::servers::RedisServers;
 use crate::sentinels::{self, SentinelSeen};
-use crate::server::{Observation, Polled, Servers, identity};
+use crate::server::{Observation, Polled, Servers};
 use crate::server_settings::ServerSettings;
 use crate::standby::{Journal, Upstream};
 
@@ -104,10 +104,6 @@ impl Operations for Reconciler {
             .only(run_id)
             .answer(crate::server::ProcessAt { address: addr, run_id }, answer, is_expendable)
             .await?)
-    }
-
-    async fn cut_off(&self, gid: u32, addr: &str) -> Result<()> {
-        Ok(identity::cut_off(&self.context, gid, addr).await?)
     }
 
     async fn ask_all(&self) -> std::result::Result<(), Lost> {

@@ -46,9 +46,6 @@ pub trait Operations: Send + Sync + 'static {
         is_expendable: bool,
     ) -> Result<()>;
 
-    /// Ends the link of a replica, so that its next sync connects to the master's address anew.
-    async fn cut_off(&self, gid: u32, addr: &str) -> Result<()>;
-
     /// Polls every server now instead of at the next round, and records in the state what it needs.
     async fn ask_all(&self) -> std::result::Result<(), Lost>;
 

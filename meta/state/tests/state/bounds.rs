@@ -139,7 +139,8 @@ fn a_snapshot_that_contradicts_itself_is_refused() {
             group_of(data, 2).servers[2].address = "10.8.0.1:26379".into();
         }),
         ("two syncs run", |data| {
-            group_of(data, 2).servers[2].sync = Some(pb::Sync { order: 1, running: true });
+            group_of(data, 2).servers[2].sync =
+                Some(pb::Sync { order: 1, running: true, ..Default::default() });
         }),
         ("a master's sync", |data| group_of(data, 2).servers.swap(0, 1)),
         ("a promotion's servers", |data| group_of(data, 3).servers.swap(0, 1)),

@@ -34,6 +34,12 @@ fn replicas_follow_their_master_to_another_name() {
     eventually("the replica follows", || {
         info(replica, "master_host") == "localhost" && info(replica, "master_link_status") == "up"
     });
+    await_health(admin);
+    // Nothing but the command shows that this link is outdated.
+    admin.run(&format!("group set-addr --addr {named} --to {master}"));
+    eventually("the replica follows again", || {
+        info(replica, "master_host") == "127.0.0.1" && info(replica, "master_link_status") == "up"
+    });
     traffic.stop();
     await_health(admin);
 }

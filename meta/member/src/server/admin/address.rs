@@ -32,20 +32,9 @@ pub(super) async fn set(
         let old = serving.servers.poll(&address).await.ok();
         check_identity((&group, position), old.as_ref(), &seen).map_err(refuse)?;
     }
-    let followers = group.servers.iter().skip(1).filter(|it| position == Some(0) && it.in_step);
     let run_id = seen.stored_run_id().to_owned();
-    let set =
-        pb::ServerSetAddress { address: address.clone(), new_address: new_address.clone(), run_id };
-    let changed = change::with(serving, &metadata, call, Change::ServerSetAddress(set)).await?;
-    for replica in followers {
-        // A link through the old address would last until it breaks. The reconciler points a
-        // replica that is cut off at its master, and reports one that is not.
-        let is_stale = |it: Observation| it.is_linked() && it.master().as_ref() == Some(&address);
-        if serving.servers.poll(&replica.address).await.is_ok_and(is_stale) {
-            let _ = serving.servers.cut_off(group.id, &replica.address).await;
-        }
-    }
-    Ok(changed)
+    let set = pb::ServerSetAddress { address, new_address, run_id };
+    change::with(serving, &metadata, call, Change::ServerSetAddress(set)).await
 }
 
 /// Checks that `new` is the group's server at this position. `old` answers at its old address.

@@ -100,7 +100,7 @@ pub(crate) async fn cancel(serving: &Serving, address: &str) -> Result<(), Statu
         Status::not_found(format!("no group has a server {address}: see the list of groups"))
     })?;
     let order = match sync {
-        Some(pb::Sync { order, running: false }) => order,
+        Some(pb::Sync { order, running: false, .. }) => order,
         Some(_) => {
             return Err(Status::failed_precondition(format!(
                 "{address} is already receiving its master's data: wait until that is done"

@@ -37,7 +37,9 @@ pub(crate) fn decide(
             let allowed = gate::expendable(group, server, master, Ground::Sync, facts)?;
             return Ok(allowed.map(SyncStep::Detach));
         }
-        if seen.is_linked_to(of) && !facts.is_misdirected(group, seen) {
+        // A link through the old address would last until it breaks.
+        let is_by_old_address = !told && server.sync.is_some_and(|sync| sync.has_new_address);
+        if seen.is_linked_to(of) && !is_by_old_address && !facts.is_misdirected(group, seen) {
             return Ok(Ok(SyncStep::Done));
         }
         if told
