@@ -326,11 +326,6 @@ impl History {
             self.cluster.must("loss acknowledge --all")?;
         }
         self.release_old_copies()?;
-        let setup = &self.cluster.setup;
-        if setup.has_fixed_replicaof() && setup.persistence == Persistence::Snapshots {
-            // Any of them may be the master after a restart, and needs the keys that have moved.
-            self.cluster.servers_in_use().for_each(|server| server.save());
-        }
         self.standby.iter_mut().try_for_each(|standby| standby.check(&self.cluster, &self.clients))
     }
 
@@ -463,13 +458,8 @@ impl History {
             let slots = owners().map(|(old, new)| old.gid != new.gid && new.gid == damage.gid);
             Exposure { slots: slots.collect(), from: None, until: damage.until }
         };
-        // A master that starts as a replica gives up its own snapshot, as `status` has warned.
-        let is_waived = |damage: &&Damage| {
-            let setup = &self.cluster.setup;
-            setup.migration_durability == "none"
-                || setup.has_fixed_replicaof() && matches!(damage.survives, Survives::Saved)
-        };
-        let waived: Vec<Exposure> = damages.iter().filter(is_waived).map(moved_to).collect();
+        let is_waived = self.cluster.setup.migration_durability == "none";
+        let waived: Vec<Exposure> = damages.iter().filter(|_| is_waived).map(moved_to).collect();
         let exposure = |Damage { gid, survives, until, .. }| {
             let from = match survives {
                 Survives::Replicated if write_acks => return None,

@@ -198,6 +198,7 @@ impl Running {
                 let mut others = status.group(gid).servers.iter().filter(|it| *it != new);
                 (cluster.setup.write_acks || cluster.setup.replication.min_replicas)
                     && !others.any(|other| release(other).reads(release(new)))
+                    && self.process.printed().contains("for lack of replicas")
             }
             Promise::Replica(..) => false,
         }

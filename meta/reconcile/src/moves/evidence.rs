@@ -4,7 +4,8 @@
 //!    continues that history. Otherwise it must have every key that is to be deleted, and not from
 //!    a snapshot that may be older.
 //! 2. The data survives the owner's master: a replica of its group has it, if there are any.
-//! 3. It survives a power cut, if the old copies would: the master has saved since.
+//! 3. It survives a power cut, if the old copies would: the master has saved since. So have its
+//!    replicas, if it may follow one of them after a restart.
 //!
 //! Without evidence the copies stay, and `status` says why. `migration_durability=none` waives it.
 
@@ -20,7 +21,6 @@ use parking_lot::Mutex;
 use super::link::{CALL_MAX, Link};
 use super::names::shown;
 use super::plan::{self, Durability, GroupMaster, Plan};
-use super::saves::Disk;
 use super::trouble::Trouble;
 use super::verdicts::{CopyVerdict, Safety};
 use super::walk::{Page, Walk};
@@ -226,7 +226,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         if plan.rules.durability != Durability::None {
             self.settle_on_replicas(new, &plan.rules, owner).await?;
             let is_saved = !self.group_persists(old, holder.group).await?
-                || self.save(new, since).await? == Disk::Saved;
+                || self.is_saved_by_group(new, (since, position)).await?;
             if !is_saved || !self.is_on_own_replicas(new, owner, position).await? {
                 return Ok(None);
             }
@@ -329,7 +329,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             return Ok(Answer::Lost(reason!(OwnerLost { server, reason, remedy })));
         }
         if self.group_persists(&mut old, holder.group).await? {
-            if self.save(&mut new, inquiry.began).await? != Disk::Saved {
+            if !self.is_saved_by_group(&mut new, (inquiry.began, &inquiry.position)).await? {
                 return Ok(Answer::Soon(reason!(OwnerSaves { server: place.address })));
             }
             self.inquiries.0.lock().entry(pair).and_modify(|inquiry| inquiry.was_saved = true);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_conventions::copies::MarkCopy;
 use codis_conventions::info::{Info, Persistence};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
@@ -13,6 +14,7 @@ use super::link::{self, CALL_MAX, Link};
 use super::plan;
 use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
+use crate::redis::config_file::{DUE, STARTED_AS_REPLICA};
 use codis_client::{Connection, Net, Value, request};
 
 /// How long BGSAVE may take to fork: about 20 ms per GB.
@@ -28,10 +30,12 @@ const WRITEBACK_MAX: Duration = Duration::from_secs(35);
 pub(super) struct Saves(Mutex<BTreeMap<String, Save>>);
 
 /// The snapshot that may be running, and when the last one that succeeded was asked for.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default)]
 struct Save {
     running: Option<Asked>,
     done: Option<Duration>,
+    /// A position of its master that a replica was seen to have, and when.
+    reached: Option<(pb::Receipt, Duration)>,
 }
 
 /// A request for a snapshot.
@@ -74,7 +78,62 @@ async fn persists<C: Connection>(link: &mut Link<C>) -> Result<bool, Trouble> {
         || setting(link, "save").await?.is_none_or(|points| !points.is_empty()))
 }
 
+/// Whether a master may follow its former master after a restart, by an argument or a file.
+async fn may_start_as_replica<C: Connection>(link: &mut Link<C>) -> Result<bool, Trouble> {
+    let users = link.ask(vec![(0, request(&["ACL", "USERS"]))], CALL_MAX).await?.pop();
+    let users = users.map(Value::into_texts).unwrap_or_default();
+    let mut copies = users.iter().filter_map(|user| MarkCopy::parse(user));
+    Ok(copies.any(|copy| {
+        copy.run == link.run_id && copy.number > 0 && [STARTED_AS_REPLICA, DUE].contains(&copy.name)
+    }))
+}
+
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
+    /// Whether a group has on disk what its master had at `since`, which was up to `position`.
+    /// Starts the snapshots that are needed.
+    pub(super) async fn is_saved_by_group(
+        &self,
+        master: &mut Link<N::Connection>,
+        (since, position): (Duration, &pb::Receipt),
+    ) -> Result<bool, Trouble> {
+        let is_saved = self.save(master, since).await? == Disk::Saved;
+        if !is_saved || !may_start_as_replica(master).await? {
+            return Ok(is_saved);
+        }
+        // After a power cut, it would replace its data with that of one of them.
+        let group = position.group;
+        let replicas =
+            self.member.read_stale(move |state| plan::replica_records(state, group)).await?;
+        let answers = join_all(replicas.iter().map(|it| self.is_saved_by_replica(it, position)));
+        answers.await.into_iter().try_fold(true, |all, one| Ok(all & one?))
+    }
+
+    /// The same for one replica. One that does not follow gets new files with its next sync.
+    async fn is_saved_by_replica(
+        &self,
+        server: &pb::Server,
+        position: &pb::Receipt,
+    ) -> Result<bool, Trouble> {
+        let Ok(mut link) = link::visit_replica(self.net, server, self.password).await else {
+            return Ok(true);
+        };
+        let info = link.info(&["replication"]).await?.replication;
+        let is_of_master = info.id.as_ref() == Some(&position.replication_id);
+        if !info.is_linked() || !is_of_master || !persists(&mut link).await? {
+            return Ok(true);
+        }
+        if info.data_offset() < Some(position.offset) {
+            return Ok(false);
+        }
+        let since = self.saves.with(&link.run_id, |save| {
+            save.reached.take_if(|(known, _)| {
+                known.replication_id != position.replication_id || known.offset < position.offset
+            });
+            save.reached.get_or_insert_with(|| (position.clone(), self.net.now())).1
+        });
+        Ok(self.save(&mut link, since).await? == Disk::Saved)
+    }
+
     /// Whether a group may keep its data on disk. Often only its replicas do.
     pub(super) async fn group_persists(
         &self,

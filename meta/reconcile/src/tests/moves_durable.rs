@@ -145,6 +145,37 @@ async fn a_new_leader_has_the_owner_save_before_it_deletes_old_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_owner_that_would_restart_as_a_replica_has_its_former_master_save_too() {
+    let (from, mut former) = (saving(), saving());
+    let master = former.address().replace(':', " ");
+    let to = Redis::start_with(RedisOptions {
+        args: format!("--repl-diskless-sync-delay 0 --replicaof {master}")
+            .split(' ')
+            .map(String::from)
+            .collect(),
+        ..RedisOptions::default()
+    });
+    fill(&from, 0, KEYS);
+    let meta = meta_of(&[&from], &[&former, &to]).await;
+    let drive = meta.drive("");
+    let is_noted = async || {
+        to.client().run("ACL USERS").items().iter().any(|it| it.text().contains("_replicaof__:1:"))
+    };
+    until("its start is known", is_noted).await;
+    until("it is in step", async || meta.state().await.groups[&2].servers[1].in_step).await;
+    meta.ok(Change::GroupPromoteBegin(pb::GroupPromoteBegin { group: 2, target: to.address() }))
+        .await;
+    let is_promoted = async || meta.state().await.groups[&2].promotion.is_none();
+    until("it is promoted", is_promoted).await;
+    assert_eq!(meta.state().await.groups[&2].servers[0].address, to.address());
+    queue(&meta, 0, 1023, 2).await;
+    at_rest(&meta).await;
+    drop(drive);
+    cut_power(&mut former);
+    assert_eq!((count(&from), count(&former)), (0, KEYS as usize));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_target_saves_keys_that_only_a_replica_of_their_source_had_on_disk() {
     let (from, replica, mut to) = (redis(), saving(), redis());
     fill(&from, 0, KEYS);
@@ -283,6 +314,7 @@ async fn a_replica_outside_the_group_does_not_let_slots_be_handed_over() {
         async || meta.state().await.slots[0].group == 2 || !failure(&meta, 0).await.is_empty();
     until("the first attempt ends", has_ended).await;
     assert_eq!(meta.state().await.slots[0].group, 1);
+    assert!(failure(&meta, 0).await.contains("replica"), "{}", failure(&meta, 0).await);
     own.process().thaw();
     at_rest(&meta).await;
 }
