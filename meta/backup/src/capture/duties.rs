@@ -205,19 +205,19 @@ pub(super) async fn follow_schedules(shared: Arc<Shared>) {
 /// Deletes expired backups after each base and each new schedule, and while the store fails,
 /// because it may be full of them.
 async fn keep_pruning(shared: &Shared) {
-    let is_failing = || {
-        !shared.failure.lock().is_empty()
-            || shared.retried(Kind::Scheduled).is_some()
-            || shared.runs().iter().any(|run| !run.work().trouble.is_empty())
+    let troubles = || {
+        let mut all = Vec::from_iter(shared.runs().iter().map(|run| run.work().trouble));
+        all.extend(shared.retried(Kind::Scheduled));
+        all.push(shared.failure.lock().clone());
+        all
     };
+    let is_failing = || troubles().iter().any(|it| !it.is_empty());
     loop {
         let view = shared.view();
         let pb::Backups { schedule, last_scheduled, .. } = &view.backups;
         if let (Some(plan), Some(last)) = (schedule, last_scheduled) {
             let keep_s = if plan.is_restored { u64::MAX / 1000 } else { plan.keep_s };
-            // All clocks of a product on one machine jump together, but the number of its backups
-            // does not. A full store cannot reach that number.
-            let count_min = if is_failing() { 0 } else { keep_s / plan.every_s.max(1) };
+            let count_min = retention::count_min((keep_s, plan.every_s), &troubles());
             prune(shared, last, Some(Duration::from_secs(keep_s)), count_min).await;
         }
         let fails = async {

@@ -51,6 +51,17 @@ impl Cover {
     }
 }
 
+/// How many backups of a schedule stay whatever their times are. All clocks of a product on one
+/// machine jump together, but the number of its backups does not. A full store cannot reach that
+/// number, so it has none.
+pub(super) fn count_min((keep_s, every_s): (u64, u64), troubles: &[String]) -> u64 {
+    // ENOSPC and EDQUOT, and the errors of buckets.
+    const FULL: [&str; 5] =
+        ["(os error 28)", "(os error 122)", "507 Insufficient", "QuotaExceeded", "StorageFull"];
+    let is_full = troubles.iter().any(|it| FULL.iter().any(|sign| it.contains(sign)));
+    if is_full { 0 } else { keep_s / every_s.max(1) }
+}
+
 /// Deletes series before `newest`, if that is intact: those that were never completed, and the
 /// scheduled ones that are not needed to go back to `oldest_ms`. The newest `count_min` scheduled
 /// ones stay, whatever their times are.
@@ -167,6 +178,15 @@ mod tests {
         assert_eq!(check(Some((&url, 1)), 1).await, None);
         assert_eq!(check(Some(("file:///other", 1)), 1).await, Some((2, 3)));
         assert_eq!((check(None, 15).await, check(None, 25).await), (Some((0, 3)), None));
+    }
+
+    #[test]
+    fn only_a_full_store_gives_up_the_minimum_of_backups() {
+        let during = |trouble: &str| count_min((600, 60), &[String::new(), trouble.to_owned()]);
+        assert_eq!(during("group 1: connection refused"), 10);
+        assert_eq!(during("cannot write s3://a: 503 Service Unavailable"), 10);
+        assert_eq!(during("cannot write s3://a: 507 Insufficient Storage"), 0);
+        assert_eq!(during(&std::io::Error::from(rustix::io::Errno::NOSPC).to_string()), 0);
     }
 
     #[tokio::test]
