@@ -260,8 +260,7 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
         "exec",
         "Exec",
         "a server error before anything runs, such as OOM, is returned as an EXECABORT with its \
-         text; PUBLISH, and reads without a key such as DBSIZE, run after the servers have replied \
-         (see placement rules for whole databases)",
+         text; PUBLISH, SCAN and INFO run after the servers have replied",
     ),
     ("discard", "Discard", ""),
     ("watch", "Watch", "all keys must be on one server; EXEC also returns nil if a slot has moved"),

@@ -185,6 +185,11 @@ rows! {
         "a replica whose release is too new for the replicas that writes need"
         "it can be promoted, and writes fail until these are upgraded"
         "its planned promotion is refused, unless the master is about to stop";
+    /// Whether a listing makes its transaction need all groups, in order to run in its place.
+    places_listings: bool = false, since V6 true,
+        "`KEYS`, `DBSIZE` and `RANDOMKEY` in a transaction, if their database is on several servers"
+        "they run after it, and see its later writes"
+        "they run in their places, so nothing runs while a group is down";
     /// Whether a clock that is off is a warning, and refuses what would lose keys by it.
     guards_clocks: bool = false, since V6 true,
         "a machine whose clock is off by over 2 s"

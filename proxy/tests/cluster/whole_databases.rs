@@ -2,6 +2,7 @@
 
 use crate::bed::{Bed, PROXY, json, meta, patient};
 use crate::scripts::{is_refused, key_on};
+use codis_conventions::reserved::{COPY_KEY, MARK_KEY};
 use codis_proxy::slots::slot;
 use codis_testbed::{MemberOptions, Redis, RedisOptions, Value, beside, eventually, not_tested};
 use std::path::Path;
@@ -93,9 +94,27 @@ fn a_listing_in_a_transaction_leaves_out_the_keys_of_other_groups() {
     let bed = Bed::start(1);
     let (mut client, key) = (bed.proxies[0].client(), crate::bed::key_of(1));
     client.call(&["SET", &key, "x"]);
-    bed.servers[1][0].client().call(&["SET", &key, "a copy"]);
-    let replies = client.pipeline(&["MULTI", "KEYS *", &format!("DEL {key}"), "EXEC"]);
-    assert_eq!(replies[3].items(), [Value::Array(vec![Value::bulk(&key)]), Value::Integer(1)]);
+    // As a move leaves its target.
+    let mut other = bed.servers[1][0].client();
+    other.call(&["SET", &key, "a copy"]);
+    other.call(&["HSET", MARK_KEY, "1", "a mark"]);
+    other.call(&["HSET", COPY_KEY, "1", "1", "marks", "1"]);
+    let own = crate::bed::key_of(600);
+    client.call(&["SET", &own, "y"]);
+    let mut first = |line: &str| {
+        let replies = client.pipeline(&["MULTI", line, &format!("DEL {key}"), "EXEC"]);
+        replies[3].items()[0].clone()
+    };
+    assert_eq!(first("DBSIZE"), Value::Integer(2));
+    assert_eq!(first("KEYS *"), Value::Array(vec![Value::bulk(&own)]));
+    for _ in 0..20 {
+        let drawn = first("RANDOMKEY");
+        let is_refused = drawn.error().is_some_and(|it| it.starts_with("TRYAGAIN"));
+        assert!(drawn == Value::bulk(&own) || is_refused, "{drawn:?}");
+    }
+    let script = format!("EVAL \"return redis.call('GET', '{own}')\" 0");
+    let replies = client.pipeline(&["MULTI", "DBSIZE", &format!("SET {own} z"), &script, "EXEC"]);
+    assert_eq!(replies[4].items()[2], Value::bulk("z"), "it runs where the other requests do");
 }
 
 #[test]

@@ -9,7 +9,9 @@ use crate::engine::core::routing::lending::{self, Plan, Requests};
 use crate::engine::core::routing::split::Joined;
 use crate::engine::core::servers::user::LoginRequests;
 use crate::engine::core::{Call, Collect, Core, Flow, Location, Login, NoRoute, runs_script};
-use crate::engine::features::transaction::{slots_of, slots_of_queued};
+use crate::engine::features::transaction::{
+    runs_anywhere, slots_of, slots_of_queued, slots_of_some,
+};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{Request, read, write};
 use crate::slots::SlotSet;
@@ -305,11 +307,26 @@ impl Transactions {
     }
 }
 
-/// Determines which parts run a request. Masters that the request needs are added to the
-/// division.
+/// The slots that decide where a request of a divided transaction runs. A listing does not take a
+/// script away from the one server of the other requests.
+fn slots_of_runner(
+    core: &Core,
+    transaction: &Transaction,
+    (command, request, database): (CommandId, &Request<'_>, u16),
+) -> SlotSet {
+    let has_listing = || transaction.commands().any(is_listing);
+    (runs_anywhere(core, database, command, request) && has_listing())
+        .then(|| slots_of_some(core, transaction, |id| !is_listing(id)))
+        .filter(|slots| matches!(core.routes.locate(slots), Location::At(_)))
+        .unwrap_or_else(|| slots_of_queued(core, database, command, request))
+}
+
+/// Determines which parts run a request for `all` these slots. Masters that the request needs are
+/// added to the division.
 fn runner(
     core: &Core,
     (command, request, database): (CommandId, &Request<'_>, u16),
+    all: SlotSet,
     may_lend: bool,
     Division { servers, plans, .. }: &mut Division,
 ) -> Result<Runner, Indivisible> {
@@ -325,7 +342,6 @@ fn runner(
         Location::Nowhere(slot, reason) => Err(Indivisible::Nowhere(slot, reason)),
         Location::Apart(one, other) => Err(Indivisible::Apart(one, other)),
     };
-    let all = slots_of_queued(core, database, command, request);
     let whole = place(all);
     if let Err(Indivisible::Apart(..)) = whole
         && let Some(keys) = Splittable::of(command, request)
@@ -390,7 +406,11 @@ pub(super) fn divide(
             let may_lend = may_lend(core, session, database);
             let found = match only {
                 Some(_) => Ok(Runner::One(0)),
-                None => runner(core, (command, request, database), may_lend, &mut division),
+                None => {
+                    let queued = (command, request, database);
+                    let slots = slots_of_runner(core, transaction, queued);
+                    runner(core, queued, slots, may_lend, &mut division)
+                }
             };
             match found {
                 Ok(Runner::One(part)) if is_restricted && runs_script(command) => {
@@ -440,7 +460,8 @@ pub(super) fn shares(
                 }
                 if runs_script(command) && !is_whole {
                     // Without keys, its slot is not among those of the transaction.
-                    share.slots.extend(&slots_of_queued(core, database, command, request));
+                    let queued = (command, request, database);
+                    share.slots.extend(&slots_of_runner(core, transaction, queued));
                 }
             }
             Some(Runner::Lent(part, requests)) => {

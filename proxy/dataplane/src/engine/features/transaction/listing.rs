@@ -5,26 +5,24 @@
 
 use crate::command::{CommandId, ids};
 use crate::resp::{Request, encode, read, write};
-use codis_conventions::reserved::{COPY_KEY, RESERVED_KEYS};
+use codis_conventions::reserved::{COPY_KEY, MARK_KEY, RESERVED_KEYS};
 
-/// Its keys are the reserved ones. Its arguments are the key that counts the copies of a move, and
-/// the client's request.
+/// Its keys are the reserved ones. Its arguments are the key that counts the copies of a move, the
+/// key that is among these counts, and the client's request.
 const SCRIPT: &str = "\
-local command, reserved, keys = ARGV[2]:upper(), {}, {}
+local command, reserved, keys = ARGV[3]:upper(), {}, {}
 for _, key in ipairs(KEYS) do reserved[key] = true end
 if command == 'KEYS' then
-  for _, key in ipairs(redis.call('KEYS', ARGV[3])) do
+  for _, key in ipairs(redis.call('KEYS', ARGV[4])) do
     if not reserved[key] then keys[#keys + 1] = key end
   end
   return keys
 end
 local count = redis.call('DBSIZE') - redis.call('EXISTS', unpack(KEYS))
-if command == 'DBSIZE' then
-  for _, copies in ipairs(redis.pcall('HVALS', ARGV[1])) do
-    count = count - math.max(tonumber(copies) or 0, 0)
-  end
-  return math.max(count, 0)
-end
+local counts = redis.pcall('HVALS', ARGV[1])
+if #counts > 0 then count = count + redis.call('EXISTS', ARGV[2]) end
+for _, copies in ipairs(counts) do count = count - math.max(tonumber(copies) or 0, 0) end
+if command == 'DBSIZE' then return math.max(count, 0) end
 for _ = 1, count > 0 and 10000 or 0 do
   local key = redis.call('RANDOMKEY')
   if not reserved[key] then return key end
@@ -41,7 +39,7 @@ pub(super) fn request_for(request: &Request<'_>) -> Vec<u8> {
     let count = RESERVED_KEYS.len().to_string();
     let mut words: Vec<&[u8]> = vec![b"EVAL", SCRIPT.as_bytes(), count.as_bytes()];
     words.extend(RESERVED_KEYS.iter().map(|key| key.as_bytes()));
-    words.push(COPY_KEY.as_bytes());
+    words.extend([COPY_KEY, MARK_KEY].map(str::as_bytes));
     words.extend((0..request.len()).map(|place| request.arg(place)));
     encode::request(&words)
 }
@@ -68,9 +66,13 @@ pub(super) fn join(
             joined
         }
         _ => {
-            random.shuffle(&mut replies);
-            let drawn = replies.iter().position(|reply| read::text(reply).is_some());
-            replies.swap_remove(drawn.unwrap_or(0))
+            let drawn = (0..replies.len()).filter_map(|at| Some((at, read::text(&replies[at])?)));
+            let (own, copies): (Vec<_>, Vec<_>) = drawn.partition(|(at, key)| is_own(*at, key));
+            match random.choice(own) {
+                Some((at, _)) => replies.swap_remove(at),
+                None if copies.is_empty() => replies.swap_remove(0),
+                None => encode::error("TRYAGAIN RANDOMKEY has found only copies of moving keys"),
+            }
         }
     }
 }

@@ -420,9 +420,16 @@ fn slots_of(core: &Core, transaction: &Transaction) -> SlotSet {
     if !core.routes.has_rules() && !transaction.has_keyless {
         return transaction.slots;
     }
+    slots_of_some(core, transaction, |_| true)
+}
+
+/// The same for its requests with some commands.
+fn slots_of_some(core: &Core, transaction: &Transaction, counts: fn(CommandId) -> bool) -> SlotSet {
     let (mut slots, mut of_any) = (SlotSet::default(), SlotSet::default());
     transaction.each(|item| {
-        if let Item::Request(id, request, database) = item {
+        if let Item::Request(id, request, database) = item
+            && counts(id)
+        {
             let found = slots_of_queued(core, database, id, request);
             if runs_anywhere(core, database, id, request) { &mut of_any } else { &mut slots }
                 .extend(&found);
