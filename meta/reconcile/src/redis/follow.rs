@@ -76,7 +76,11 @@ impl RedisServers {
     /// Deletes the label in the data of a master, which would let a standby's leader overwrite it.
     pub(crate) async fn remove_label(&self, address: &str) -> Result<(), ServerError> {
         let script = request(&["EVAL", "return redis.call('DEL', KEYS[1])", "1", WAIT_KEY]);
-        let delete = async |mut to: Kept| write_marks(&mut to, &script).await.map(drop);
+        let delete = async |mut to: Kept| match write_marks(&mut to, &script).await {
+            // One full disk must not keep all groups from taking writes.
+            Err(CallError::Refused(why)) if Condition::CannotPersist.is_in(&why) => Ok(()),
+            deleted => deleted.map(drop),
+        };
         self.call(address, "DEL", delete).await
     }
 
