@@ -20,12 +20,9 @@ use crate::server::ServerError;
 const ACKNOWLEDGEMENT_ROUND_TRIPS: u32 = 4;
 
 /// A promotion needs 8 round trips until it names the new master. New connections and the rewrite
-/// of a configuration file double that.
-const PROMOTION_ROUND_TRIPS: u32 = 24;
-
-/// A handover of slots needs about 8 round trips to pass its barrier, and 3 for each round of keys
-/// that were written meanwhile.
-const HANDOVER_ROUND_TRIPS: u32 = 24;
+/// of a configuration file double that. A handover of slots needs 8 too, and 3 for each round of
+/// keys that were written meanwhile.
+const BARRIER_ROUND_TRIPS: u32 = 24;
 
 /// A replica needs 6 round trips until it has its link to a new master, or twice as many if it must
 /// be repaired first.
@@ -75,14 +72,9 @@ impl Distance {
         Wait::Usual.length() + self.0 * ATTACHMENT_ROUND_TRIPS
     }
 
-    /// How long a promotion may take, if it may take `near` where the network takes no time.
-    pub(crate) fn promotion(self, near: Duration) -> Duration {
-        near + self.0 * PROMOTION_ROUND_TRIPS
-    }
-
-    /// The same for a handover of slots.
-    pub(crate) fn handover(self, near: Duration) -> Duration {
-        near + self.0 * HANDOVER_ROUND_TRIPS
+    /// How long a barrier may take, if it may take `near` where the network takes no time.
+    pub(crate) fn barrier(self, near: Duration) -> Duration {
+        near + self.0 * BARRIER_ROUND_TRIPS
     }
 }
 
@@ -111,13 +103,6 @@ impl Timeouts {
     /// The distance of these servers and the majority.
     pub(crate) fn distance<'a>(&self, addresses: impl Iterator<Item = &'a str>) -> Distance {
         let round_trips = addresses.map(|address| self.contact(address).round_trip());
-        Distance(round_trips.fold(self.majority.round_trip(), Duration::max))
-    }
-
-    /// The distance of all servers and the majority. Proxies are near to some of them.
-    pub(crate) fn longest(&self) -> Distance {
-        let servers = self.servers.lock();
-        let round_trips = servers.values().map(|contact| contact.round_trip());
         Distance(round_trips.fold(self.majority.round_trip(), Duration::max))
     }
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::fence;
 use crate::leader::member::{AttemptError, Lost, Member};
-use crate::server::Servers;
+use crate::server::{Masters, Servers};
 
 /// The pause before a fence is retried.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -28,6 +28,7 @@ const NAMED_MAX: usize = 5;
 pub(crate) struct Barrier {
     epoch: u64,
     waiting: Waiting,
+    masters: Vec<String>,
     /// How long clients may wait at a barrier. Each leader counts from the moment when it first saw
     /// the barrier, on its own monotonic clock, because the clocks of two machines differ.
     pub(crate) length: Duration,
@@ -36,11 +37,18 @@ pub(crate) struct Barrier {
 impl Barrier {
     /// The barrier of a change that concerns the masters of `groups`.
     pub(crate) fn of(state: &pb::State, epoch: u64, groups: &BTreeSet<u32>) -> Barrier {
+        let master = |id| Some(state.groups.get(id)?.servers.first()?.address.clone());
         Barrier {
+            masters: groups.iter().filter_map(master).collect(),
             epoch,
             waiting: barrier::waiting(state, epoch, groups),
             length: Duration::from_micros(settings::number(state, Setting::BarrierDeadline)),
         }
+    }
+
+    /// The addresses of the masters that the change concerns.
+    pub(crate) fn masters(&self) -> impl Iterator<Item = &str> {
+        self.masters.iter().map(String::as_str)
     }
 
     pub(crate) fn is_over(&self) -> bool {
@@ -95,17 +103,18 @@ pub(crate) async fn bring_about<M: Member, S: Servers, Slept: Future<Output = ()
 /// up, if any.
 pub(crate) async fn pass(
     member: &impl Member,
-    servers: &impl Servers,
+    servers: &impl Masters,
     epoch: u64,
 ) -> Result<Option<Reason>, Lost> {
     let (began, mut fencing) = (Instant::now(), Fencing::default());
     loop {
         let applied = member.applied();
         let read = move |state: &pb::State| Barrier::of(state, epoch, &groups_with_slots(state));
-        let barrier = member.read_stale(read).await?;
+        let mut barrier = member.read_stale(read).await?;
         if barrier.is_over() {
             return Ok(None);
         }
+        barrier.length = servers.timeouts().distance(barrier.masters()).barrier(barrier.length);
         let (parts, left) =
             ((member, servers, &sleep), barrier.length.saturating_sub(began.elapsed()));
         if let Some(reason) =

@@ -245,7 +245,8 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
 
     /// How long clients may wait for a handover.
     pub(super) fn deadline(&self) -> Duration {
-        self.mover.barrier_length(self.rules.deadline)
+        let masters = self.plan.targets.values().chain([&self.plan.source]);
+        self.mover.distance(masters.map(|it| it.address.as_str())).barrier(self.rules.deadline)
     }
 
     /// Limits the time that servers may take to answer from now on, because clients are waiting.

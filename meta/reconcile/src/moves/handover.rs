@@ -174,7 +174,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             if barrier.is_over() {
                 return Ok(());
             }
-            barrier.length = self.barrier_length(barrier.length);
+            barrier.length = self.distance(barrier.masters()).barrier(barrier.length);
             let left = (began + barrier.length).saturating_sub(self.net.now());
             let sleep = |length| self.net.sleep(length);
             let given_up = barriers::bring_about(

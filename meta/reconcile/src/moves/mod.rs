@@ -74,7 +74,7 @@ use parking_lot::Mutex;
 use super::server::Servers;
 use crate::leader::member::{IDLE_MAX, Lost, Member};
 use crate::server::ProcessAt;
-use crate::timeouts::Timeouts;
+use crate::timeouts::{Distance, Timeouts};
 use absent::Absent;
 use admission::Admission;
 use backoff::Backoffs;
@@ -198,9 +198,9 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
         Self { timeouts: Some(timeouts), ..self }
     }
 
-    /// How long a barrier may take that may take `near` where the network takes no time.
-    fn barrier_length(&self, near: Duration) -> Duration {
-        self.timeouts.map_or(near, |timeouts| timeouts.longest().handover(near))
+    /// The distance of these servers and the majority.
+    fn distance<'s>(&self, addresses: impl Iterator<Item = &'s str>) -> Distance {
+        self.timeouts.map(|timeouts| timeouts.distance(addresses)).unwrap_or_default()
     }
 
     /// Records the run in which a target was cleared for copies from a source.

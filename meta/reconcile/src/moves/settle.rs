@@ -146,7 +146,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Safe::AtReplica => own_replicas::all_of(state.groups.get(&group)?),
             Safe::AtReplicas(_) => own_replicas::of(state, state.groups.get(&group)?),
         };
-        let most = WAIT_MAX.min(rules.deadline);
+        let distance = self.distance([target.address.as_str()].into_iter());
+        let most = distance.barrier(WAIT_MAX.min(rules.deadline));
         let until = self.net.now() + most;
         let (mut marker, mut outside) = (Some(self.marker()), 0);
         loop {

@@ -144,7 +144,7 @@ impl Attempt {
 
     /// Whether the last write of a master that is being replaced may still reach the target.
     fn waits_for_last_write(&self, view: &View) -> bool {
-        let limit = view.distance.promotion(Wait::Usual.length() * 2).min(view.barrier.length);
+        let limit = view.distance.barrier(Wait::Usual.length() * 2).min(view.barrier.length);
         self.has_previous && self.began.elapsed() < limit / 2
     }
 

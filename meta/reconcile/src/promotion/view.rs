@@ -96,7 +96,7 @@ impl View {
     pub(super) fn measure(&mut self, timeouts: &Timeouts) {
         let servers = self.servers.replicas.iter().chain([&self.servers.master]);
         self.distance = timeouts.distance(servers.map(|server| server.address.as_str()));
-        self.barrier.length = self.distance.promotion(self.barrier.length);
+        self.barrier.length = self.distance.barrier(self.barrier.length);
     }
 
     /// The order that keeps the target from following again.
