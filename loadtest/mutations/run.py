@@ -69,6 +69,10 @@ def main(arguments: list[str]) -> int:
     # So that the file is restored.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     chosen = [it for it in mutations if not arguments or str(it.guarantee) in arguments]
+    for mutation in chosen:
+        if mutation.run_test().returncode != 0:
+            print(f"error: `make {mutation.size} T={mutation.test}` fails without a mutation")
+            return 1
     found = 0
     for mutation in chosen:
         print(f"guarantee {mutation.guarantee}: {mutation.bug}", flush=True)
