@@ -62,4 +62,10 @@ impl Usage {
     pub(super) fn set(self, key: &[u8]) -> Request {
         [request(&["EVAL", SET, "1"]), vec![key.to_vec()], self.option()].concat()
     }
+
+    /// Whether a request is from [`Self::set`]. It creates no key, and must not be in a
+    /// transaction: Redis 6.2 would replicate only the EXEC, which replicas count as an error.
+    pub(super) fn is_set_by(write: &Request) -> bool {
+        write[0] == b"EVAL" && write[1] == SET.as_bytes()
+    }
 }

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
-use codis_testbed::{Redis, Value};
+use codis_testbed::{Redis, RedisOptions, Value, release_for};
 
 use super::contents::{contents, difference};
 use super::fixture::{Meta, redis, replicate, until};
@@ -76,6 +76,26 @@ async fn keys_keep_their_frequency() {
         let frequencies = usage_after_a_move("allkeys-lfu", snapshot, ("FREQ", 77)).await;
         assert_eq!(frequencies, [77; 4], "{snapshot}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_usage_of_a_large_key_causes_no_error_at_a_replica_of_redis_6() {
+    let Some(program) = release_for("usage of large keys", "redis-6.2") else { return };
+    let [from, to, replica] = [(); 3].map(|()| {
+        let args = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lfu"];
+        let (program, args) = (Some(program.clone()), args.map(str::to_owned).into());
+        Redis::start_with(RedisOptions { program, args, ..RedisOptions::default() })
+    });
+    replicate(&replica, &to);
+    eval(&from, "for i = 1, 3000 do redis.call('HSET', 'hash', i, redis.sha1hex(i)) end");
+    let meta = meta_of(&[&from], &[&to, &replica]).await;
+    meta.set("migration_big_bytes", "64kb").await;
+    let _drive = meta.drive("");
+    queue(&meta, 0, 1023, 2).await;
+    meta.until("they move", async || meta.state().await.slots[1023].group == 2).await;
+    assert!(calls(&from, "hscan"), "the hash is copied in pieces");
+    let stats = replica.client().run("INFO stats").text();
+    assert!(stats.contains("unexpected_error_replies:0\r"), "{stats}");
 }
 
 /// A stream with deleted entries, entries with other fields, and groups with pending entries.

@@ -16,6 +16,7 @@ use super::super::memory::Memory;
 use super::super::names::shown;
 use super::super::plan::GroupMaster;
 use super::super::trouble::Trouble;
+use super::super::usage::Usage;
 use super::STEP_MAX;
 use super::batch::Batch;
 use super::eviction::{Counters, Pieces};
@@ -124,7 +125,7 @@ impl<'p, C: Connection> Lane<'p, C> {
 
     /// Adds a write to a large key.
     pub(super) fn add_piece(&mut self, named: &Named, write: Request) {
-        if self.counters.evicts_any() {
+        if self.counters.evicts_any() && !Usage::is_set_by(&write) {
             self.piece_of.insert(self.writes.len(), named.clone());
         }
         self.writes.push((named.0, write));
