@@ -149,26 +149,19 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let distance = self.distance([target.address.as_str()].into_iter());
         let most = distance.barrier(WAIT_MAX.min(rules.deadline));
         let until = self.net.now() + most;
-        let (mut marker, mut outside) = (Some(self.marker()), 0);
+        let (mut wait, mut outside) = (Wait::after(self.marker()), 0);
         loop {
-            let wait = match safe {
-                Safe::InAof => request(&["WAITAOF", "1", "0", WAIT_MS]),
-                _ => request(&["WAIT", &(count_min + outside).to_string(), WAIT_MS]),
-            };
             let own = self.member.read_stale(own).await?;
-            let list = own.as_ref().map(|_| request(&["INFO", "replication"]));
-            let asked = marker.take().into_iter().chain([wait]).chain(list).collect();
-            let mut answers = link.all_well_in(0, asked, CALL_MAX).await?;
-            let list = answers.pop_if(|_| own.is_some());
-            let counted = usize::try_from(count(answers.pop())).unwrap_or(0);
-            outside = own.zip(list).map_or(0, |(own, list)| {
-                let listed = Replication::parse(&list.into_text()).acknowledged();
-                own_replicas::outside(&own, listed, counted)
-            });
+            let (counted, listed) = match safe {
+                Safe::InAof => (wait.for_file(link, WAIT_MS).await?, Vec::new()),
+                _ => wait.for_replicas(link, count_min + outside, WAIT_MS).await?,
+            };
+            let online = listed.len();
+            outside = own.map_or(0, |own| own_replicas::outside(&own, listed, counted));
             if counted >= count_min + outside {
                 return Ok(());
             }
-            if safe == Safe::AtReplica && online_replicas(link).await? <= outside {
+            if safe == Safe::AtReplica && online <= outside {
                 let Some(replica) = self.expected_replica(group).await? else { return Ok(()) };
                 let address = replica.clone();
                 let is_away = move |state: &pb::State| maintenance::has_server(state, &address);
@@ -189,12 +182,63 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 }
 
-/// The first count in the answer of WAIT, or of WAITAOF, where it is the server itself.
-fn count(answer: Option<Value>) -> i64 {
-    match answer {
-        Some(Value::Array(counts)) => counts.first().and_then(Value::integer).unwrap_or(0),
-        answer => answer.as_ref().and_then(Value::integer).unwrap_or(0),
+/// A wait for what a server has received so far, in several short requests.
+pub(super) struct Wait {
+    marker: Option<Request>,
+    /// An offset of the server that includes the marker.
+    offset: Option<u64>,
+}
+
+impl Wait {
+    /// Takes the result of [`Mover::marker`].
+    pub(super) fn after(marker: Request) -> Self {
+        Self { marker: Some(marker), offset: None }
     }
+
+    async fn ask<C: Connection>(
+        &mut self,
+        link: &mut Link<C>,
+        requests: Vec<Request>,
+    ) -> Result<Vec<Value>, Trouble> {
+        link.all_well_in(0, self.marker.take().into_iter().chain(requests).collect(), CALL_MAX)
+            .await
+    }
+
+    /// 1 if it is in the append-only file within `ms`.
+    async fn for_file<C: Connection>(
+        &mut self,
+        link: &mut Link<C>,
+        ms: &str,
+    ) -> Result<usize, Trouble> {
+        Ok(count(self.ask(link, vec![request(&["WAITAOF", "1", "0", ms])]).await?.pop()))
+    }
+
+    /// How many replicas have it within `ms`, and the names and offsets of all that are online.
+    pub(super) async fn for_replicas<C: Connection>(
+        &mut self,
+        link: &mut Link<C>,
+        wanted: usize,
+        ms: &str,
+    ) -> Result<(usize, Vec<(String, u64)>), Trouble> {
+        let wait = request(&["WAIT", &wanted.to_string(), ms]);
+        let mut answers = self.ask(link, vec![wait, request(&["INFO", "replication"])]).await?;
+        let info = Replication::parse(&answers.pop().map(Value::into_text).unwrap_or_default());
+        // Before Redis 7.0, each WAIT also waits for the writes that other clients have made since
+        // the last one. A distant replica of a busy master never has these in time.
+        self.offset = self.offset.or(info.offset.filter(|offset| *offset > 0));
+        let listed = info.acknowledged();
+        let has_it = listed.iter().filter(|(_, has)| self.offset.is_some_and(|it| *has >= it));
+        Ok((count(answers.pop()).max(has_it.count()), listed))
+    }
+}
+
+/// The first count in the answer of WAIT, or of WAITAOF, where it is the server itself.
+fn count(answer: Option<Value>) -> usize {
+    let count = match answer {
+        Some(Value::Array(counts)) => counts.first().and_then(Value::integer),
+        answer => answer.as_ref().and_then(Value::integer),
+    };
+    count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
 }
 
 /// How many replicas of a server have its data, and follow it.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use codis_testbed::{Redis, RedisOptions};
+use codis_testbed::{Redis, RedisOptions, Relay, release_for};
 use pb::command::Change;
 use tokio::time::sleep;
 
@@ -317,6 +317,34 @@ async fn a_replica_outside_the_group_does_not_let_slots_be_handed_over() {
     assert!(failure(&meta, 0).await.contains("replica"), "{}", failure(&meta, 0).await);
     own.process().thaw();
     at_rest(&meta).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slots_move_to_a_busy_master_of_redis_6_whose_replica_is_distant() {
+    let Some(program) = release_for("WAIT of old releases", "redis-6.2") else { return };
+    let [from, to, replica] = [(); 3].map(|()| {
+        Redis::start_with(RedisOptions { program: Some(program.clone()), ..Default::default() })
+    });
+    let link = Relay::distant(&to.address(), Duration::from_millis(300));
+    run_all(&replica, &[&format!("REPLICAOF {}", link.address().replace(':', " "))]);
+    until("it follows", async || info(&replica, "master_link_status") == "up").await;
+    fill(&from, 0, KEYS);
+    let meta = meta_of(&[&from], &[&to, &replica]).await;
+    let _drive = meta.drive("");
+    queue(&meta, 0, 1023, 2).await;
+    let mut client = to.client();
+    let writes = async {
+        loop {
+            client.run("PUBLISH to replicas");
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let have_moved = async || meta.state().await.slots[1023].group == 2;
+    tokio::select! {
+        () = writes => {}
+        () = meta.until("they move", have_moved) => {}
+    }
+    assert_eq!(count(&replica), KEYS as usize);
 }
 
 /// Writes keys of 64 kB that cannot be compressed.

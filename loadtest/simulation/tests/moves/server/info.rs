@@ -59,7 +59,7 @@ impl World {
         );
         if target.replica.is_some() {
             let state = if self.now < target.replica_back_us { "send_bulk" } else { "online" };
-            info += &format!("slave0:ip=10.0.0.2,port=1,state={state},offset=1,lag=0\r\n");
+            info += &format!("slave0:ip=10.0.0.2,port=1,state={state},offset=0,lag=0\r\n");
         }
         if let Some((id, offset)) = &target.run.former {
             info += &format!("master_replid2:{id}\r\nsecond_repl_offset:{}\r\n", offset + 1);

@@ -8,14 +8,13 @@ use codis_problems::reason;
 use parking_lot::Mutex;
 use std::time::Duration;
 
-use super::super::link::CALL_MAX;
 use super::super::plan::Durability;
-use super::super::settle::online_replicas;
+use super::super::settle::{Wait, online_replicas};
 use super::super::trouble::Trouble;
 use super::super::{Member, Servers};
 use super::Copying;
 use super::lane::Lane;
-use codis_client::{Net, request};
+use codis_client::Net;
 
 /// The limits of a window. A replica's buffer takes 64 MB for long by default
 /// (`client-output-buffer-limit`).
@@ -166,7 +165,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     /// unless the handover needs them.
     async fn await_replicas(&mut self, group: u32) -> Result<(), Trouble> {
         let (began, mut told) = (self.mover.net.now(), false);
-        let mut marker = Some(self.mover.marker());
+        let mut wait = Wait::after(self.mover.marker());
         let is_expected = self.mover.expected_replica(group).await?.is_some();
         while let Some(lane) = self.lanes.get_mut(&group) {
             let needed = usize::from(is_expected && self.rules.durability == Durability::Replica);
@@ -174,11 +173,8 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             let asked = async {
                 let online = online_replicas(&mut lane.link).await?;
                 let wanted = online.min(lane.window.replicas_max).max(needed);
-                let wait = request(&["WAIT", &wanted.to_string(), WAIT_MS]);
-                let ask = marker.take().into_iter().chain([wait]).collect();
-                let count = lane.link.all_well_in(0, ask, CALL_MAX).await?.pop();
-                let count = count.and_then(|count| usize::try_from(count.integer()?).ok());
-                Ok::<_, Trouble>((wanted, count.unwrap_or(0)))
+                let (count, _) = wait.for_replicas(&mut lane.link, wanted, WAIT_MS).await?;
+                Ok::<_, Trouble>((wanted, count))
             };
             let (wanted, confirmed) = match asked.await {
                 Ok(counts) => counts,
