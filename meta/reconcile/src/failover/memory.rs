@@ -209,6 +209,7 @@ impl Memory {
             Note::Readmitted => master.readmitted = Some(now),
             Note::Waits => master.waits = master.waits.or(Some(now)),
             Note::Outdated(tick) => {
+                master.last.is_lower_bound |= master.last.tick == 0;
                 (master.last.tick, master.waits) = (master.last.tick.max(tick), None);
             }
             Note::Synced { address, run_id } => {

@@ -54,6 +54,26 @@ async fn a_lagging_replica_waits_for_a_master_that_persists_whose_data_is_then_k
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_power_cut_is_a_loss_also_if_a_replica_has_the_newer_snapshot() {
+    let (mut master, mut replica) = (redis_with("--save 3600 1"), redis_with("--save 3600 1"));
+    let (meta, drive) = group(&master, &replica).await;
+    meta.set("write_acks", "1").await;
+    until("its data is dated", async || number_at(&replica, TICK_KEY) > 1).await;
+    let (older, tick) = (master.snapshot(), number_at(&master, TICK_KEY));
+    until("the replica is further", async || number_at(&replica, TICK_KEY) > tick).await;
+    let newer = replica.snapshot();
+    write(&master, &replica);
+    drop(drive);
+    master.kill();
+    replica.restart_with(Some(&newer));
+    master.restart_with(Some(&older));
+    let _drive = meta.drive("");
+    until("it is replaced", async || meta.group_1().await.servers[0].address == replica.address())
+        .await;
+    assert_eq!(meta.state().await.losses.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_master_that_stops_cleanly_and_has_all_its_data_is_no_loss() {
     let mut master = redis_with("--save 3600 1");
     let meta = Meta::with_group(&[&master.address()]).await;

@@ -28,6 +28,8 @@ const OFFSETS_KEPT: Duration = Duration::from_secs(60);
 pub(crate) struct Last {
     /// 0 if this leader does not know.
     pub(crate) tick: u64,
+    /// The tick is only that of a replica. The master may have come further.
+    pub(crate) is_lower_bound: bool,
     /// Its replication id and offset, which cannot be evicted.
     place: Option<(String, u64)>,
     /// The keys of clients at its last poll, and whether it may have had persistence then.

@@ -25,7 +25,8 @@ pub(super) fn of(
     if group.acks > 0 && target.has_kept_up() && !group.has_indistinct_replica() {
         return None;
     }
-    let lag = election.last.lag_of(data).or_else(|| lag_at_least(election, data));
+    let is_known = |lag: &Duration| !election.last.is_lower_bound || *lag > UNNAMED_MAX;
+    let lag = election.last.lag_of(data).filter(is_known).or_else(|| lag_at_least(election, data));
     let lag_ms = lag.map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX));
     let loss = pb::Loss { lag_ms, skipped: target.is_incomplete, in_use: false };
     let is_named = lag.is_none_or(|lag| lag > UNNAMED_MAX) || loss.skipped;

@@ -116,7 +116,7 @@ pub(crate) async fn check_health<M, S: Masters>(
     }
     (master.changed, master.served, master.outage) = (None, master.answered, Outage::default());
     let Some(tick) = tick else { return Health::Healthy };
-    (master.last.tick, master.ticked) = (tick, master.answered);
+    (master.last.tick, master.last.is_lower_bound, master.ticked) = (tick, false, master.answered);
     Health::Ticked
 }
 
