@@ -8,6 +8,7 @@ use codis_proto::link::v1::{
 use codis_proto::meta::v1::UsersChange;
 use codis_service::tls::Validity;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -52,10 +53,18 @@ impl Setter {
         &self,
         change: UsersChange,
         operator: String,
+        known: u32,
     ) -> Result<u32, String> {
         let request = &AclChangeRequest { change: Some(change), operator, id: fastrand::u64(1..) };
-        let call = |mut client: Client| async move { client.acl_change(request.clone()).await };
-        Ok(self.call(("users", "the change"), call).await?.removed)
+        let attempts = AtomicU32::new(0);
+        let call = |mut client: Client| {
+            attempts.fetch_add(1, Relaxed);
+            async move { client.acl_change(request.clone()).await }
+        };
+        let removed = self.call(("users", "the change"), call).await?.removed;
+        // The leader cannot count those that an earlier attempt has removed. This proxy has `known`
+        // of them.
+        Ok(if attempts.into_inner() > 1 { removed.max(known) } else { removed })
     }
 
     /// Closes clients on all other proxies, and returns how many.

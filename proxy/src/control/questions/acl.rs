@@ -5,6 +5,7 @@ use super::super::state::State;
 use super::{Refusal, integer, is, reply, text};
 use codis_dataplane::engine::{ACL_LOG_ENTRIES_MAX, AclLog};
 use codis_dataplane::resp::{Protocol, write};
+use codis_dataplane::users::User;
 use codis_member::users::hashed;
 use codis_proto::link::v1::{AclLogEntry, ReadAclLog};
 use codis_proto::meta::v1::{UserEdit, UsersChange};
@@ -46,7 +47,10 @@ async fn change(state: &State, user: &str, change: UsersChange) -> Result<u32, R
         Refusal::err("this proxy has no metadata group to store users: edit [[users]] in its file")
     })?;
     let operator = super::operator(state, user);
-    setter.change_users(change, operator).await.map_err(Refusal::err)
+    let is_removed =
+        |it: &&User| it.is_central() && change.remove.iter().any(|name| name == it.name());
+    let known = state.users().iter().filter(is_removed).count() as u32;
+    setter.change_users(change, operator, known).await.map_err(Refusal::err)
 }
 
 /// `ACL LOG [count | RESET]`

@@ -35,6 +35,22 @@ fn blocked_and_queued_requests_fail_and_take_nothing() {
 }
 
 #[test]
+fn deluser_counts_a_user_that_it_has_removed_at_an_earlier_leader() {
+    let (mut bed, mut ops) = with_shop();
+    bed.admin.run("user set ops +acl|deluser");
+    // So that the leader does not answer yet.
+    bed.proxies[1].process().freeze();
+    ops.send("ACL DELUSER shop nobody\r\n");
+    eventually("it is stored", || !bed.state().users.contains_key("shop"));
+    bed.group.members[0].kill();
+    bed.proxies[1].process().thaw();
+    bed.group.members[0].restart();
+    let reply = ops.read();
+    // A busy machine may have no leader in time.
+    assert!(reply == Value::Integer(1) || reply.error().is_some(), "{reply:?}");
+}
+
+#[test]
 fn client_kill_reaches_all_proxies_and_only_a_grant_ignores_a_dead_one() {
     let (mut bed, mut ops) = with_shop();
     let mut open = Vec::from_iter(bed.proxies.iter().map(|proxy| logged_in(proxy, "shop any")));
