@@ -36,6 +36,8 @@ struct Lost {
 /// A backup that is running.
 pub(crate) struct Backup {
     url: String,
+    /// Its schedule makes snapshots during the episodes.
+    pub(crate) is_frequent: bool,
     transfers: Transfers,
     began_ms: u64,
     losses: Vec<Lost>,
@@ -57,9 +59,17 @@ impl Backup {
         let url = format!("\"file://{}\"", cluster.folder.join("backups").display());
         let transfers =
             Transfers::start(cluster.proxies.iter().map(|it| it.address.clone()).collect());
-        let every = if rng.bool() { "1h" } else { "10s" };
+        let is_frequent = !rng.bool();
+        let every = if is_frequent { "10s" } else { "1h" };
         cluster.must(&format!("backup schedule --to {url} --every {every} --continuous"))?;
-        Ok(Self { url, transfers, began_ms: catch_up(cluster)?, losses: Vec::new(), rng })
+        Ok(Self {
+            url,
+            is_frequent,
+            transfers,
+            began_ms: catch_up(cluster)?,
+            losses: Vec::new(),
+            rng,
+        })
     }
 
     /// Notes what an episode that began after `healed` may have lost.
@@ -74,7 +84,7 @@ impl Backup {
     /// Causes its own faults, and restores. Returns a summary.
     pub(crate) fn finish(mut self, cluster: &mut Cluster, clients: &Clients) -> Checked<String> {
         self.strike(cluster, clients)?;
-        let Self { url, transfers, began_ms, losses, mut rng } = self;
+        let Self { url, transfers, began_ms, losses, mut rng, .. } = self;
         let (ended_ms, pairs) = (unix_ms(), transfers.stop());
         cluster.must("backup schedule --off")?;
         cluster.must(&format!("backup verify --from {url}"))?;

@@ -386,7 +386,10 @@ impl History {
         let held = episode.during.map(begin);
         let (group, delay) = (status.group(groups.target), episode.fault.and(episode.fault_after));
         let is_planned = episode.operation == Some(Operation::Promote) && group.servers.len() > 1;
-        let measure = || promotions::Before::measure(cluster, &self.clients, group);
+        let has_snapshots_due = self.backup.as_ref().is_some_and(|it| it.is_frequent)
+            || self.standby.as_ref().is_some_and(|it| !it.has_first_copy);
+        let measure =
+            || promotions::Before::measure(cluster, &self.clients, group, has_snapshots_due);
         let promotion = (is_planned && delay.is_none()).then(measure).transpose()?;
         match episode.operation {
             Some(Operation::RestoreDump) => {

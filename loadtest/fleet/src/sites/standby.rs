@@ -19,6 +19,7 @@ use std::path::Path;
 pub(crate) struct Standby {
     cluster: Cluster,
     rng: Rng,
+    pub(crate) has_first_copy: bool,
 }
 
 /// The replication id and the offset of a server.
@@ -81,7 +82,7 @@ impl Standby {
         };
         let cluster = primary.start_beside(&setup, programs)?;
         cluster.must(&follow(&cluster, primary))?;
-        Ok(Self { cluster, rng: Rng::with_seed(seed.rotate_left(32) ^ 5) })
+        Ok(Self { cluster, rng: Rng::with_seed(seed.rotate_left(32) ^ 5), has_first_copy: false })
     }
 
     fn set_link(&self, primary: &Cluster, set: fn(&Host, &Host)) {
@@ -119,6 +120,7 @@ impl Standby {
 
     /// Gives it as many groups as the primary has, and compares their data.
     pub(crate) fn check(&mut self, primary: &Cluster, clients: &Clients) -> Checked {
+        self.has_first_copy = true;
         let (own, other) = (self.cluster.status()?, primary.status()?);
         if let Some(new) = other.groups.get(own.groups.len()) {
             let release = primary.setup.groups[0][0];
