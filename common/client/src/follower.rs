@@ -185,7 +185,7 @@ impl<C: Connection> Follower<C> {
     }
 
     /// Reports if that is due. Returns the time until the next report.
-    async fn keep_alive(&mut self) -> Duration {
+    pub async fn keep_alive(&mut self) -> Duration {
         let Some(alive_at) = self.alive_at else { return Duration::MAX };
         let now = self.connection.now();
         if now < alive_at {

@@ -276,7 +276,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let filled =
             self.lanes.values_mut().filter(|lane| lane.foreign_counts.counts().next().is_some());
         let each = filled.map(|lane| mover.settle(&mut lane.link, rules, lane.place));
-        join_all(each).await.into_iter().collect()
+        self.follower.alive_during(mover.net, join_all(each)).await.into_iter().collect()
     }
 
     /// Moves the count of keys that do not belong to clients from the targets to the source, when

@@ -7,12 +7,14 @@
 //! Since Redis 7.0 the snapshot starts some seconds later (`repl-diskless-sync-delay`), when nobody
 //! is waiting for it any more.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use codis_conventions::info::Replication;
 use codis_conventions::reserved::WAIT_KEY;
 use codis_problems::{Reason, reason};
 use codis_replication::{Command, LinkError, LinkEvent};
+use futures_util::future::{Either, select};
 
 use super::link::{CALL_MAX, Link, log_in};
 use super::touched::{Touched, touched};
@@ -161,6 +163,26 @@ impl<C: Connection> KeyFollower<C> {
     /// The offset up to which the server's writes have arrived. The last one may be incomplete.
     pub(super) fn received(&self) -> u64 {
         self.follower.link.received().expect("it has resumed, so it gets no snapshot")
+    }
+
+    /// Keeps the server from dropping it while nothing is read for several round trips.
+    pub(super) async fn keep_alive(&mut self) {
+        self.follower.keep_alive().await;
+    }
+
+    /// The same for as long as `work` takes.
+    pub(super) async fn alive_during<T>(
+        &mut self,
+        net: &impl Net,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let mut work = pin!(work);
+        loop {
+            let pause = self.follower.keep_alive().await.min(CALL_MAX);
+            if let Either::Left((done, _)) = select(&mut work, pin!(net.sleep(pause))).await {
+                return done;
+            }
+        }
     }
 
     /// Reads the available writes, or waits for some for at most `timeout`, and reports the keys

@@ -31,8 +31,6 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     /// up.
     pub(in super::super) async fn catch_up(&mut self) -> Result<(), Trouble> {
         if !self.destinations.are_of_change() {
-            // The source drops a follower that is silent for all round trips of the start.
-            self.read_written(Duration::ZERO).await?;
             // Also to those that receive no keys: the connections show that they are not restarted.
             self.open_lanes(self.slots().into_values().collect()).await?;
         }
