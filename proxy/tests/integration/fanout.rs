@@ -2,10 +2,12 @@
 //! functions.
 
 use crate::cluster::{Cluster, Pair};
-use codis_testbed::{Client, Redis, RedisOptions, Value, encode};
+use codis_testbed::{Client, Redis, RedisOptions, Relay, Value, encode, eventually, release_for};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 /// Writes keys on both servers, and returns their names.
 fn fill(client: &mut Client, count: usize) -> BTreeSet<String> {
@@ -445,7 +447,7 @@ fn follow(replica: &Redis, master: &Redis) {
     let mut client = replica.client();
     let port = master.port().to_string();
     assert_eq!(client.call(&["REPLICAOF", "127.0.0.1", &port]), Value::ok());
-    codis_testbed::eventually("it follows", || {
+    eventually("it follows", || {
         client.run("INFO replication").text().contains("master_link_status:up")
     });
 }
@@ -471,6 +473,50 @@ fn waiting_for_replicas_counts_those_of_the_group_that_has_fewest() {
 }
 
 #[test]
+fn short_waits_do_not_keep_a_long_one_from_reaching_a_distant_replica() {
+    let cluster = Cluster::over(vec![Redis::start()], |options| options.shards(1));
+    let link = Relay::distant(&cluster.backends[0].address(), Duration::from_millis(120));
+    let replica = Redis::start();
+    replica.client().run(&format!("REPLICAOF {}", link.address().replace(':', " ")));
+    let mut patient = cluster.client();
+    assert_eq!(patient.pipeline(&["SET a 1", "WAIT 1 0"])[1], Value::Integer(1));
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        for mut hasty in [(); 4].map(|()| cluster.client()) {
+            let is_over = &is_over;
+            scope.spawn(move || {
+                while !is_over.load(Relaxed) {
+                    hasty.pipeline(&["SET b 1", "WAIT 1 20"]);
+                }
+            });
+        }
+        let replies = patient.pipeline(&["SET a 2", "WAIT 1 20000"]);
+        is_over.store(true, Relaxed);
+        assert_eq!(replies[1], Value::Integer(1));
+    });
+}
+
+#[test]
+fn reading_pending_entries_of_several_servers_causes_no_error_at_a_replica_of_redis_6() {
+    let Some(program) = release_for("pending entries", "redis-6.2") else { return };
+    let start =
+        || Redis::start_with(RedisOptions { program: Some(program.clone()), ..Default::default() });
+    let (cluster, replica) = (Cluster::over(vec![start(), start()], |options| options), start());
+    follow(&replica, &cluster.backends[0]);
+    let mut client = cluster.client();
+    for key in ["a", "b", "c", "d"] {
+        client.pipeline(&[&format!("XADD {key} 1-1 f v"), &format!("XGROUP CREATE {key} g 0")]);
+    }
+    let read = "XREADGROUP GROUP g c BLOCK 0 STREAMS a b c d";
+    let new = client.run(&format!("{read} > > > >"));
+    assert_eq!((new.items().len(), &client.run(&format!("{read} 0 0 0 0"))), (4, &new));
+    let mut master = cluster.backends[0].client();
+    assert_eq!(master.pipeline(&["SET last 1", "WAIT 1 0"])[1], Value::Integer(1));
+    let stats = replica.client().run("INFO stats").text();
+    assert!(stats.contains("unexpected_error_replies:0\r"), "{stats}");
+}
+
+#[test]
 fn a_wait_that_never_ends_delays_nobody() {
     let cluster = Cluster::start();
     let replicas = [Redis::start(), Redis::start()];
@@ -484,7 +530,7 @@ fn a_wait_that_never_ends_delays_nobody() {
         client.call(&["SET", &format!("k{i}"), "v"]);
         assert_eq!(client.run("WAIT 1 60000"), Value::Integer(1));
     }
-    assert!(!patient.something_comes_within(std::time::Duration::from_millis(1)));
+    assert!(!patient.something_comes_within(Duration::from_millis(1)));
     drop(patient);
     assert_eq!(client.run("WAIT 1 60000"), Value::Integer(1));
 }

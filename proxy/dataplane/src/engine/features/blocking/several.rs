@@ -144,6 +144,12 @@ impl Several {
         }
     }
 
+    /// Whether it reads the pending entries of a key. That never blocks, and must not be in a
+    /// transaction: Redis 6.2 would replicate only the EXEC, which replicas count as an error.
+    fn reads_pending(&self, place: usize) -> bool {
+        self.consumed.get(place) == Some(&false)
+    }
+
     /// Begins a step that expects replies for some of the request's keys.
     fn expect(&mut self, step: Step, count: usize, round: u32) {
         (self.step, self.round, self.replies) = (step, Some(round), Replies::of(count));
@@ -387,8 +393,13 @@ impl Blocking {
                     if lane.tracker.is_some() {
                         core.push_caching(session, backend);
                     }
+                    let request = spread.of_one(*place, &ends);
+                    if self.several(session).is_some_and(|it| it.reads_pending(*place)) {
+                        core.ask(backend, spread.id, kind, &request);
+                        continue;
+                    }
                     core.ask(backend, ids::MULTI, Kind::Swallow, MULTI);
-                    core.ask(backend, spread.id, Kind::Swallow, &spread.of_one(*place, &ends));
+                    core.ask(backend, spread.id, Kind::Swallow, &request);
                     core.ask(backend, spread.id, kind, EXEC);
                 }
             }
@@ -493,7 +504,7 @@ impl Blocking {
                 several.go_to(Step::Begins);
                 return core.make_resumable(session);
             }
-            Step::Takes => of_transaction(reply),
+            Step::Takes if !several.reads_pending(key.into()) => of_transaction(reply),
             _ => reply.to_vec(),
         };
         if !several.replies.add(key, reply) {

@@ -361,7 +361,10 @@ impl FanOuts {
         let left_ms = |due_us: u64| due_us.saturating_sub(now_us).div_ceil(1000);
         let left = alike().filter_map(|waiting| waiting.due_us.map(left_ms)).min();
         let round_ms = ROUND_MS << line.doubled;
-        let wait_ms = left.unwrap_or(round_ms).clamp(1, round_ms);
+        // Short timeouts of others must not keep the replicas from ever answering a longer one.
+        let has_time = |it: &&Waiting| it.due_us.is_none_or(|due_us| left_ms(due_us) >= round_ms);
+        let is_owed = alike().filter(has_time).any(|it| it.round <= last && wants(it) <= online);
+        let wait_ms = left.filter(|_| !is_owed).unwrap_or(round_ms).clamp(1, round_ms);
         (line.wanted, line.until_us) = (replicas, now_us + wait_ms * 1000);
         let wait_ms = wait_ms.to_string();
         let replicas = replicas.to_string();
