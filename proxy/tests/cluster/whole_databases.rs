@@ -107,11 +107,9 @@ fn a_listing_in_a_transaction_leaves_out_the_keys_of_other_groups() {
     };
     assert_eq!(first("DBSIZE"), Value::Integer(2));
     assert_eq!(first("KEYS *"), Value::Array(vec![Value::bulk(&own)]));
-    for _ in 0..20 {
-        let drawn = first("RANDOMKEY");
-        let is_refused = drawn.error().is_some_and(|it| it.starts_with("TRYAGAIN"));
-        assert!(drawn == Value::bulk(&own) || is_refused, "{drawn:?}");
-    }
+    let is_refused = |it: &Value| it.error().is_some_and(|it| it.starts_with("TRYAGAIN"));
+    let drawn = (0..60).map(|_| first("RANDOMKEY")).filter(|it| !is_refused(it));
+    assert_eq!(Vec::from_iter(drawn.take(10)), vec![Value::bulk(&own); 10]);
     let script = format!("EVAL \"return redis.call('GET', '{own}')\" 0");
     let replies = client.pipeline(&["MULTI", "DBSIZE", &format!("SET {own} z"), &script, "EXEC"]);
     assert_eq!(replies[4].items()[2], Value::bulk("z"), "it runs where the other requests do");

@@ -108,19 +108,19 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         answers.await.into_iter().try_fold(true, |all, one| Ok(all & one?))
     }
 
-    /// The same for one replica. One that does not follow gets new files with its next sync.
+    /// The same for one replica. One that is away is awaited only while it is in step.
     async fn is_saved_by_replica(
         &self,
         server: &pb::Server,
         position: &pb::Receipt,
     ) -> Result<bool, Trouble> {
         let Ok(mut link) = link::visit_replica(self.net, server, self.password).await else {
-            return Ok(true);
+            return Ok(!server.in_step);
         };
         let info = link.info(&["replication"]).await?.replication;
         let is_of_master = info.id.as_ref() == Some(&position.replication_id);
-        if !info.is_linked() || !is_of_master || !persists(&mut link).await? {
-            return Ok(true);
+        if !info.is_linked() || !is_of_master {
+            return Ok(!server.in_step);
         }
         if info.data_offset() < Some(position.offset) {
             return Ok(false);

@@ -223,7 +223,7 @@ impl Wait {
         let wait = request(&["WAIT", &wanted.to_string(), ms]);
         let mut answers = self.ask(link, vec![wait, request(&["INFO", "replication"])]).await?;
         let info = Replication::parse(&answers.pop().map(Value::into_text).unwrap_or_default());
-        // Before Redis 7.0, each WAIT also waits for the writes that other clients have made since
+        // Before Redis 7.2, each WAIT also waits for the writes that other clients have made since
         // the last one. A distant replica of a busy master never has these in time.
         self.offset = self.offset.or(info.offset.filter(|offset| *offset > 0));
         let listed = info.acknowledged();

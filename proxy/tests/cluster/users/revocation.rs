@@ -47,7 +47,11 @@ fn deluser_counts_a_user_that_it_has_removed_at_an_earlier_leader() {
     bed.group.members[0].restart();
     let reply = ops.read();
     // A busy machine may have no leader in time.
-    assert!(reply == Value::Integer(1) || reply.error().is_some(), "{reply:?}");
+    assert!(
+        reply == Value::Integer(1)
+            || reply.error().is_some_and(|it| it.contains("does not answer")),
+        "{reply:?}"
+    );
 }
 
 #[test]

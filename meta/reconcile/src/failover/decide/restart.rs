@@ -49,6 +49,7 @@ pub(super) fn loss(inputs: Inputs<'_>, seen: &Observation) -> Option<pb::DataLos
     let (extent, ticks) = match last.age_of(seen) {
         _ if has_loaded_nothing(seen) => (Extent::All, 0),
         Age::Current if !last.is_lower_bound => (Extent::LastSecond, 0),
+        Age::Second if last.is_lower_bound => (Extent::Unknown, 0),
         Age::Current | Age::Unknown | Age::Undated => (Extent::Unknown, 0),
         Age::Second | Age::Recent | Age::Old => (Extent::Seconds, last.tick - seen.tick),
     };
