@@ -30,6 +30,8 @@ const DATABASE: &str = "9";
 struct Lost {
     /// Earlier moments have them.
     after_ms: u64,
+    /// Later moments have them again.
+    until_ms: u64,
     written: (u64, u64),
 }
 
@@ -76,9 +78,16 @@ impl Backup {
     pub(crate) fn expose(&mut self, healed: Instant, exposures: &[Exposure]) {
         self.losses.extend(exposures.iter().map(|exposure| Lost {
             after_ms: unix_ms_of(healed),
+            until_ms: u64::MAX,
             // Unlike other clients, the transfers go on while the product heals.
             written: (exposure.from.map_or(0, |from| unix_ms_of(from) - LAG_MS), unix_ms()),
         }));
+    }
+
+    /// Notes that all keys were flushed after `healed`, and are back by now.
+    pub(crate) fn note_flush(&mut self, healed: Instant) {
+        let now = unix_ms();
+        self.losses.push(Lost { after_ms: unix_ms_of(healed), until_ms: now, written: (0, now) });
     }
 
     /// Causes its own faults, and restores. Returns a summary.
@@ -128,7 +137,11 @@ impl Backup {
             }
             let after = operator::heal(cluster, clients)?;
             if after.replication_ids != before.replication_ids && !cluster.setup.write_acks {
-                self.losses.push(Lost { after_ms: from_ms, written: (from_ms, unix_ms()) });
+                self.losses.push(Lost {
+                    after_ms: from_ms,
+                    until_ms: u64::MAX,
+                    written: (from_ms, unix_ms()),
+                });
             }
             catch_up(cluster)?;
         }
@@ -197,9 +210,11 @@ fn compare(cluster: &Cluster, pairs: &[Pair], moment_ms: u64, losses: &[Lost]) -
             true => 0,
             false => values[at].text().parse().unwrap_or(i64::MAX),
         };
-        let may_have_lost = losses
-            .iter()
-            .any(|lost| lost.after_ms <= moment_ms + error_ms && pair.is_during(lost.written));
+        let may_have_lost = losses.iter().any(|lost| {
+            lost.after_ms <= moment_ms + error_ms
+                && moment_ms - error_ms <= lost.until_ms
+                && pair.is_during(lost.written)
+        });
         let checked =
             pair.check([amount(0), amount(1)], [moment_ms - error_ms, until_ms], may_have_lost);
         checked.map_err(|how| Rule::Backups.broken(format!("at {moment_ms}, {how}")))?;

@@ -312,6 +312,7 @@ impl History {
         self.remedies += healed.remedies;
         let exposures = self.exposures(events, &healed);
         self.backup.iter_mut().for_each(|backup| backup.expose(self.healed.at, &exposures));
+        self.backup.iter_mut().zip(events.restored).for_each(|(it, at)| it.note_flush(at));
         let before = std::mem::replace(&mut self.healed, healed).status;
         // A server takes its last evictions with it when it is killed.
         let uncounted = if events.damages.is_empty() { 0 } else { 100 };

@@ -222,7 +222,9 @@ impl Running {
         if !is_kept {
             return Err(broken(&format!("this does not hold: {:?}", self.promise)));
         }
-        for (place, group) in before.groups.iter().enumerate() {
+        // The other commands may run beside a move, which has to warn.
+        let moves = matches!(self.promise, Promise::Moved(..) | Promise::Balanced);
+        for (place, group) in before.groups.iter().enumerate().filter(|_| moves) {
             let count = evicted[place].saturating_sub(evicted_before[place]);
             // A move of a few slots may be over before the target evicts anything.
             let is_target = status.slot_count(group.gid) > before.slot_count(group.gid) + 64;

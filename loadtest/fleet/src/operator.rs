@@ -153,9 +153,7 @@ fn upgrade_replicas(cluster: &mut Cluster, status: &Status) {
                 && is_serving(cluster, status, group)
                 && !has_much_more(cluster, address, &group.servers[0])
                 // A failover may have made it the master that has just answered.
-                && cluster.status().is_ok_and(|now| {
-                    now.master(group.gid) == group.servers[0] && !now.group(group.gid).is_changing
-                })
+                && cluster.status().is_ok_and(|now| now.master(group.gid) == group.servers[0])
             {
                 say(&format!("the operator upgrades {address} to {release}"));
                 cluster.discarded.lock().push(group.gid);

@@ -48,6 +48,10 @@ fn catch_up(standby: &Cluster, primary: &Cluster) -> Checked {
         if own.reports(&["keys of unknown origin"]) {
             standby.run(&follow(standby, primary));
         }
+        // A loss of unknown extent is only a note at the primary, and may not have been acknowledged.
+        if own.reports(&["loss acknowledge --gid"]) && !other.losses.is_empty() {
+            primary.run("loss acknowledge --all");
+        }
         let of_master =
             |it: &crate::status::Group| Ok((it.gid, position(primary.server(&it.servers[0]))?));
         let now = other.groups.iter().map(of_master).collect::<Result<Vec<_>, String>>()?;
