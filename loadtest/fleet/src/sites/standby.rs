@@ -48,7 +48,7 @@ fn catch_up(standby: &Cluster, primary: &Cluster) -> Checked {
         if own.reports(&["keys of unknown origin"]) {
             standby.run(&follow(standby, primary));
         }
-        // A loss of unknown extent is only a note at the primary, and may not have been acknowledged.
+        // A loss of unknown extent is only a note at the primary, so it may still be listed.
         if own.reports(&["loss acknowledge --gid"]) && !other.losses.is_empty() {
             primary.run("loss acknowledge --all");
         }

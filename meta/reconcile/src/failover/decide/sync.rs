@@ -39,8 +39,8 @@ pub(crate) fn decide(
             return Ok(allowed.map(SyncStep::Detach));
         }
         let names_master = link.is_ok_and(|link| seen.master() == Some(link));
-        // A link through the old address would last until it breaks. Earlier cluster versions do not
-        // record which syncs are for a new one.
+        // A link through the old address would last until it breaks. Earlier cluster versions do
+        // not record which syncs are for a new one.
         let may_be_new =
             server.sync.is_some_and(|it| it.has_new_address) || group.version < V6 && !told;
         let is_by_old_address = may_be_new && !names_master;
