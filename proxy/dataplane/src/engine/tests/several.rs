@@ -287,8 +287,10 @@ fn entries_that_a_consumer_was_given_reach_it_though_another_server_refuses() {
         let mut rig = two_servers();
         rig.runs(&[request]);
         let (a, b) = (rig.backend("a:1", 0), rig.backend("b:1", 0));
-        rig.says(b, &format!("+OK\r\n+QUEUED\r\n*1\r\n{ERROR}"));
-        rig.says(a, &format!("+OK\r\n+QUEUED\r\n*1\r\n{ENTRIES}"));
+        let is_pending = request.starts_with("XREADGROUP") && request.ends_with('0');
+        let frame = if is_pending { "" } else { "+OK\r\n+QUEUED\r\n*1\r\n" };
+        rig.says(b, &format!("{frame}{ERROR}"));
+        rig.says(a, &format!("{frame}{ENTRIES}"));
         rig.turn();
         assert_eq!(rig.replies(), reply);
     }
