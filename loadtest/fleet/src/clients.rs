@@ -1,5 +1,6 @@
 //! The clients of the product: they load its data, keep writing, and read everything back.
 
+use crate::cluster::say;
 use crate::draw::{Memory, Setup};
 use crate::ledger::{Ledger, Write};
 use crate::rules::{Checked, PATIENCE, Rule};
@@ -9,7 +10,7 @@ use crate::values::{Command, Item, Kind, Seen, Shape, command};
 use codis_testbed::{Client, Value, encode};
 use fastrand::Rng;
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -42,6 +43,8 @@ pub(crate) struct Clients {
     busy: AtomicUsize,
     /// How many batches of the writers have got an error.
     failures: AtomicUsize,
+    /// The errors that the history already has.
+    errors: Mutex<HashSet<String>>,
 }
 
 /// A connection to a proxy that is opened again after it has failed.
@@ -92,6 +95,7 @@ impl Clients {
             paused: AtomicBool::new(true),
             busy: AtomicUsize::new(0),
             failures: AtomicUsize::new(0),
+            errors: Mutex::default(),
         });
         for (number, proxy) in (0..).zip(&clients.proxies) {
             let writer = Writer {
@@ -152,7 +156,16 @@ impl Clients {
     }
 
     pub(crate) fn resume(&self) {
+        self.errors.lock().clear();
         self.paused.store(false, SeqCst);
+    }
+
+    /// Writes an error to the history, once until the writers resume again.
+    fn log(&self, error: String) {
+        let line = format!("a write fails: {error}");
+        if self.errors.lock().insert(error) {
+            say(&line);
+        }
     }
 
     fn add(&self, shape: Shape, expires: bool) -> usize {
@@ -182,7 +195,8 @@ impl Clients {
             });
             ends.push((index, version, commands.len() - 1));
         }
-        let replies = session.pipeline(&commands)?;
+        let replies = session.pipeline(&commands).inspect_err(|it| self.log(it.to_string()))?;
+        replies.iter().filter_map(Value::error).for_each(|error| self.log(error));
         let mut ledger = self.ledger();
         let record = |(index, version, end): (usize, usize, usize)| {
             let succeeded = has_succeeded(&replies[end]);

@@ -13,7 +13,7 @@ use crate::imports;
 use crate::ledger::{Allowance, Exposure};
 use crate::losses::Loss;
 use crate::names;
-use crate::operations::{self, Groups};
+use crate::operations::{self, Groups, Outcome};
 use crate::operator::{self, Healed};
 use crate::password;
 use crate::promotions;
@@ -381,7 +381,7 @@ impl History {
     fn play(&mut self, episode: &Episode, groups: Groups, rng: &mut Rng) -> Checked<Events> {
         let (cluster, mut status) = (&mut self.cluster, self.healed.status.clone());
         let moves = episode.operation.is_some_and(Operation::moves_slots);
-        let traits = moves.then(|| Traits::measure(cluster, &self.clients));
+        let mut traits = moves.then(|| Traits::measure(cluster, &self.clients));
         let (mut events, mut running) = (Events::default(), None);
         let begin = |during| transitions::begin(during, cluster, status.group(groups.target), rng);
         let held = episode.during.map(begin);
@@ -413,8 +413,12 @@ impl History {
             sleep(delay);
         } else if let Some(running) = running.take() {
             match running.finish(cluster) {
+                Ok(Outcome::Done) => {}
+                Ok(Outcome::Blocked) => {
+                    traits.iter_mut().for_each(|it| it.note_failed_move(cluster, &status));
+                }
                 Err(broken) if broken.rule == Rule::HonestExit => self.minor.push(broken),
-                result => result?,
+                Err(broken) => return Err(broken),
             }
             self.minor.extend(promotion.and_then(|it| it.check(cluster, &self.clients).err()));
             let before = std::mem::replace(&mut status, cluster.status()?);

@@ -38,6 +38,14 @@ pub(crate) struct Running {
     before: (Status, Vec<u64>),
 }
 
+/// How a command has ended without breaking a rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Done,
+    /// It has failed for a reason outside the product, such as a full target.
+    Blocked,
+}
+
 #[derive(Debug)]
 enum Promise {
     /// The source has at most this many slots.
@@ -164,12 +172,12 @@ impl Running {
     }
 
     /// Waits for a command that no fault disturbs, and checks its result.
-    pub(crate) fn finish(mut self, cluster: &Cluster) -> Checked {
+    pub(crate) fn finish(mut self, cluster: &Cluster) -> Checked<Outcome> {
         let (began, patience) = (Instant::now(), distance::patience(&cluster.setup));
         let mut attempts_left = 3;
         while !self.wait(cluster)? {
             if self.has_obstacle(cluster) {
-                return Ok(());
+                return Ok(Outcome::Blocked);
             }
             // The table of operations refuses a promotion during a handover.
             let is_refused = self.process.printed().contains(" is under way");
@@ -182,7 +190,7 @@ impl Running {
             sleep(Duration::from_secs(1));
             self.process = cluster.spawn(&self.line, &self.log);
         }
-        self.check_promise(cluster)
+        self.check_promise(cluster).map(|()| Outcome::Done)
     }
 
     fn has_obstacle(&self, cluster: &Cluster) -> bool {

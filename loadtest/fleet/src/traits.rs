@@ -3,8 +3,9 @@
 
 use crate::clients::{Clients, Session};
 use crate::cluster::Cluster;
+use crate::releases::Release;
 use crate::rules::{Checked, Rule};
-use crate::status::key_in_part;
+use crate::status::{Status, key_in_part, slot_of};
 use crate::values::{Kind, Shape, command};
 use codis_testbed::Value;
 
@@ -85,6 +86,14 @@ impl Traits {
             which.read(&mut session, &key).map(|number| (key, which, number))
         };
         Self(wanted.into_iter().filter_map(read).collect())
+    }
+
+    /// Before Redis 7.2, a server counts the reads of a move as a use of its keys.
+    pub(crate) fn note_failed_move(&mut self, cluster: &Cluster, before: &Status) {
+        self.0.retain(|(key, which, _)| {
+            let source = cluster.server(before.master(before.slots[slot_of(key)].gid));
+            *which != Trait::IdleSeconds || source.release > Release::Redis70
+        });
     }
 
     /// Compares them with those of now. No master may have changed, because replicas do not know

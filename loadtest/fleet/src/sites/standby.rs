@@ -28,6 +28,12 @@ fn position(server: &Server) -> Result<(String, u64), String> {
     Ok((info.text("master_replid").to_owned(), info.number("master_repl_offset")))
 }
 
+/// The size that `scale` gives a new group: that of most groups, and the larger one of two.
+fn usual_size(status: &Status) -> usize {
+    let sizes = || status.groups.iter().map(|group| group.servers.len());
+    sizes().max_by_key(|size| (sizes().filter(|it| it == size).count(), *size)).unwrap_or(1)
+}
+
 /// The command by which a site follows another, whatever its servers have.
 fn follow(site: &Cluster, primary: &Cluster) -> String {
     let members = Vec::from_iter(primary.members.iter().map(|it| it.address.as_str())).join(",");
@@ -128,7 +134,8 @@ impl Standby {
         let (own, other) = (self.cluster.status()?, primary.status()?);
         if let Some(new) = other.groups.get(own.groups.len()) {
             let release = primary.setup.groups[0][0];
-            let servers = new.servers.iter().map(|_| self.cluster.start_server(new.gid, release));
+            let servers =
+                (0..usual_size(&own)).map(|_| self.cluster.start_server(new.gid, release));
             let servers = Vec::from_iter(servers).join(" ");
             self.cluster.must(&format!("scale --add {servers} --confirm"))?;
         }
