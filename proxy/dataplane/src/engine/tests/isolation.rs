@@ -83,6 +83,16 @@ fn a_proxy_that_starts_inside_a_partition_is_unhealthy() {
 }
 
 #[test]
+fn a_master_that_is_cut_off_right_after_its_promotion_is_isolated() {
+    let mut rig = rig(0);
+    rig.engine.set_now(100_000_000);
+    reports(&mut rig, &[]);
+    rig.engine.on_cut_off(true);
+    reports(&mut rig, &[4]);
+    assert_eq!(state(&mut rig), (true, false));
+}
+
+#[test]
 fn a_master_that_is_alone_in_its_group_cannot_have_been_replaced() {
     let mut rig = Rig::new(settings());
     rig.engine.on_cut_off(true);

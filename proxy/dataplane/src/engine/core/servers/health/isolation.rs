@@ -24,15 +24,16 @@ const KNOWN_MAX: usize = 32;
 /// The replicas of a master that do not hang.
 #[derive(Debug, Default)]
 pub(crate) struct Isolation {
-    /// How many it usually has, and when it last had them; `None` until that is known.
-    usual: Option<(u8, u64)>,
+    /// How many it usually has, and when it last had them or was first seen as a master.
+    usual: (u8, u64),
     /// How many it has now.
     prompt: u8,
     /// Its present and recent replicas as it last listed them, and when that was.
     known: Vec<(ListedReplica, u64)>,
     /// When it last reported them.
     reported_us: u64,
-    replication_id: Box<str>,
+    /// `None` before its first report.
+    replication_id: Option<Box<str>>,
     is_isolated: bool,
 }
 
@@ -47,7 +48,12 @@ impl Isolation {
         self.known.splice(..0, report.online_replicas().map(|replica| (replica.clone(), now_us)));
         self.known.truncate(KNOWN_MAX);
         (self.prompt, self.reported_us) = (Replicas::of(report).prompt, now_us);
-        self.replication_id = id(report).into();
+        // The replicas of a new master may still be connecting, or the proxy may have been started
+        // inside the partition.
+        if self.replication_id.as_deref() != Some(id(report)) {
+            self.replication_id = Some(id(report).into());
+            self.usual = (self.usual.0.max(1), now_us);
+        }
     }
 
     /// The replicas that the master at this address has lost; empty unless all of them are known.
@@ -61,7 +67,7 @@ impl Isolation {
             has_hung: !is_prompt(replica),
         });
         let lost: Vec<LostReplica> = lost.collect();
-        let missing = self.usual.map_or(1, |(usual, _)| usual).saturating_sub(self.prompt);
+        let missing = self.usual.0.saturating_sub(self.prompt);
         if lost.len() < usize::from(missing) { Vec::new() } else { lost }
     }
 }
@@ -103,17 +109,11 @@ impl Core {
         let isolation = &mut target.health.isolation;
         // With `write_acks`, a master without replicas is isolated however long ago it lost them.
         isolation.note(report, now_us, !is_cut_off && prompt > 0);
-        let is_usual = match isolation.usual {
-            Some((usual, at_us)) => {
-                prompt >= usual || !is_cut_off && now_us >= at_us + REMEMBERED_US
-            }
-            // The proxy may have been started inside the partition.
-            None => prompt > 0 || !is_cut_off && now_us >= REMEMBERED_US,
-        };
-        if is_usual {
-            isolation.usual = Some((prompt, now_us));
+        let (usual, at_us) = isolation.usual;
+        if prompt >= usual || !is_cut_off && now_us >= at_us + REMEMBERED_US {
+            isolation.usual = (prompt, now_us);
         }
-        let usual = isolation.usual.map_or(1, |(usual, _)| usual);
+        let usual = isolation.usual.0;
         let needed = match target.write_acks.replicas {
             0 => usual,
             acks => acks.min(usual.max(1)),
@@ -145,7 +145,7 @@ impl Core {
         let isolated = servers.filter(|server| server.health.isolation.is_isolated);
         let describe = |Server { address, health, .. }: &Server| IsolatedMaster {
             address: address.to_string(),
-            replication_id: health.isolation.replication_id.to_string(),
+            replication_id: health.isolation.replication_id.as_deref().unwrap_or_default().into(),
             lost: health.isolation.lost(address),
         };
         isolated.map(describe).collect()
