@@ -202,9 +202,11 @@ table! { ();
         "{server} has the data of group {group}: correct the address, or remove the server and add it again"
         "{server} 拥有组 {group} 的数据：请更正地址，或移除该服务器后重新添加";
     HasMoreWrites { server } "{server} has writes that the new master lacks" "{server} 拥有新主节点缺少的写入";
-    HasOwnKeys { server, keys }
-        "{server} did not follow the previous master and has {keys} keys of its own: a sync replaces them"
-        "{server} 没有跟随原主节点，且有 {keys} 个自己的键：同步会替换它们";
+    HasOwnKeys { server, keys, quoted }
+        "{server} did not follow the previous master and has {keys} keys of its own. Save them first. \
+         `codis-admin group sync --addr {quoted} --confirm` then replaces them"
+        "{server} 没有跟随原主节点，且有 {keys} 个自己的键，请先保存。\
+         之后 `codis-admin group sync --addr {quoted} --confirm` 会替换它们";
     MasterFollows { server, master }
         "{server} is the group's master, but follows {master} itself" "{server} 是该组的主节点，自身却在跟随 {master}";
     MasterBeingCompared { server }

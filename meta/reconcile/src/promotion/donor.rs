@@ -7,8 +7,10 @@
 //! as the previous master. No proxy ever uses the donor.
 //!
 //! If the promotion is aborted, the donor is a master with the newest writes, and is chosen next.
+//! If the target is chosen again, the donor is compared with it like any server that was absent.
 
 use codis_problems::reason;
+use tokio::time::Instant;
 
 use super::view::View;
 use super::{Attempt, is_current};
@@ -19,12 +21,16 @@ use crate::failover::{act, observe};
 use crate::leader::member::{AttemptError, Member};
 use crate::server::{Guard, Marks, Masters};
 
+/// The donor becomes a master, and the target follows it. The deadline of a promotion allows for
+/// neither step, so it begins again after each.
+const STEPS: u8 = 2;
+
 /// Takes the next step towards a link from the target to its donor. The error says what is still
 /// missing.
 pub(super) async fn connect<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
-    attempt: &Attempt,
+    attempt: &mut Attempt,
 ) -> Result<(), AttemptError> {
     let (donor, group, guard) = (view.source(), &view.servers, Guard::AtMost(view.epoch));
     let (Some(record), Some(target)) = (group.replica(donor), group.replica(&view.target)) else {
@@ -66,5 +72,9 @@ pub(super) async fn connect<M: Member, S: Masters>(
             .await
     };
     attempt.in_time(step).await?;
+    if attempt.donor_steps < STEPS {
+        attempt.donor_steps += 1;
+        attempt.deadline = attempt.deadline.max(Instant::now() + view.barrier.length);
+    }
     Err(waits.into())
 }

@@ -104,6 +104,8 @@ struct Attempt {
     /// The previous master has answered and been fenced, so its last write may still arrive. Always
     /// true except in a failover.
     has_previous: bool,
+    /// How often [`donor::connect`] has extended the deadline.
+    donor_steps: u8,
     stream: Stream,
     /// Another leader may have stopped it.
     may_find_pause: bool,
@@ -128,6 +130,7 @@ impl Attempt {
             told: false,
             without_movers: false,
             has_previous: !view.is_failover,
+            donor_steps: 0,
             // A leader of an older release would not resume it.
             stream: match view.is_failover || view.servers.version < V6 {
                 true => Stream::Unstoppable,

@@ -153,6 +153,7 @@ async fn fail_over_mixed(seed: u64, changes_leader: bool) -> bool {
     {
         let mut world = world.lock();
         (world.calm, world.waits_for_replica, world.pace) = (true, true, PACE_SHORT);
+        world.distance = Duration::from_millis([0, 100, 0][seed as usize % 3]);
         world.servers.get_mut(SERVERS[2]).expect("it is there").is_newer = true;
     }
     found(&world, &SERVERS, "2s");

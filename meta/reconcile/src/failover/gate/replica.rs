@@ -271,8 +271,15 @@ fn may_lose_data(
     if !seen.is_master() || keys == 0 || has_handed_over {
         return Ok(());
     }
-    // It may be a replica that was restarted, which is compared once the promotion is over.
-    Err(Objection::Refuse(reason!(HasOwnKeys { server: address, keys })))
+    let why = reason!(HasOwnKeys { server: address, keys, quoted: word(address) });
+    // A leader has made it a master, but it has no later tick: it was the donor of an earlier attempt.
+    let was_donor =
+        |it: &pb::promotion::Failover| seen.is_admitted && (1..=it.tick).contains(&seen.tick);
+    match promotion.failover.as_ref().is_some_and(was_donor) {
+        true => Err(Objection::Wait(why)),
+        // It may be a replica that was restarted, which is compared once the promotion is over.
+        false => Err(Objection::Refuse(why)),
+    }
 }
 
 /// Checks that the master has the group's data, and that the server can copy it. Returns the
@@ -309,5 +316,32 @@ pub(crate) fn replication_address(address: &str, master: &Observation) -> Result
     match master.info.process.port.filter(|port| *port != 0) {
         Some(port) => Ok(format!("127.0.0.1:{port}")),
         None => Err(reason!(OnlySocket { server: address })),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_the_masters_that_a_failover_finds_only_a_former_donor_needs_no_operator() {
+        let seen = |tick, is_admitted| Observation {
+            tick,
+            is_admitted,
+            marks: Some(crate::Marks::default()),
+            ..Observation::with_fields("role:master db0:keys=100")
+        };
+        let failover = Some(pb::promotion::Failover { tick: 50, ..Default::default() });
+        let promotion = pb::Promotion { epoch: 9, failover, ..Default::default() };
+        let server = pb::Server { address: "a:1".into(), has_followed: true, ..Default::default() };
+        let is_compared_later = |other: Observation| {
+            let (group, ground) = (Group::default(), Ground::Promotion(&promotion));
+            match may_lose_data(&group, (&server, &other), &seen(51, true), ground) {
+                Ok(()) => panic!("its data would be replaced without a comparison"),
+                Err(objection) => matches!(objection, Objection::Wait(_)),
+            }
+        };
+        let others = [seen(50, true), seen(50, false), seen(51, true), seen(0, true)];
+        assert_eq!(others.map(is_compared_later), [true, false, false, false]);
     }
 }
