@@ -2,12 +2,12 @@
 
 use codis_client::good;
 use codis_conventions::info::client_field;
-use codis_conventions::server_errors::Condition;
 use std::collections::BTreeMap;
 
 use codis_conventions::connection;
 use codis_conventions::copies::ADMITTED;
 use codis_conventions::reserved::{ACKS_KEY, FENCE_KEY, MOVER_KEY, ORDER_KEY, TICK_KEY, WAIT_KEY};
+use codis_conventions::server_errors::Condition;
 use codis_problems::Problem;
 
 use crate::Unfit;
@@ -18,7 +18,7 @@ use crate::redis::follow::refuse_outranked;
 use crate::redis::marks::{self, COPIED, Sequel, StoredMarks, TAKE_OVER, raise_marks, write_marks};
 use crate::redis::needed;
 use crate::redis::servers::RedisServers;
-use crate::redis::settings::{setting, transact};
+use crate::redis::settings::{DISK_NEEDED, MEMORY_LIMIT, REPLICAS_NEEDED, lift, setting};
 use crate::redis::setup::{Setup, watch_order};
 use crate::redis::{CallError, CallResult, Client, Request, Value, request};
 use crate::server::{Guard, Marks, Observation, ProcessAt, Processes, ServerError, Servers};
@@ -161,15 +161,19 @@ impl RedisServers {
         if connection.run_id != run_id {
             return Err(refused("it was restarted"));
         }
-        let mut attempt = async |is_full: bool| {
+        let mut attempt = async |limits: &[(&str, &str)]| {
             let held = self.in_time(address, "WATCH", watch(&mut connection, self)).await?;
             refuse_outranked(address, &held, guard)?;
-            let flush = vec![request(&["FLUSHALL"])];
-            self.in_time(address, "FLUSHALL", transact(&mut connection, flush, is_full)).await
+            let flush = async {
+                let (off, again) = lift(&mut connection, limits).await?.unwrap_or_default();
+                connection.transact_between(off, vec![request(&["FLUSHALL"])], again).await
+            };
+            self.in_time(address, "FLUSHALL", flush).await
         };
-        let ran = match attempt(false).await {
-            Err(ServerError::Refused { why, .. }) if Condition::OutOfMemory.is_in(&why) => {
-                attempt(true).await?
+        let obstacles = [Condition::OutOfMemory, Condition::NoReplicas, Condition::CannotPersist];
+        let ran = match attempt(&[]).await {
+            Err(ServerError::Refused { why, .. }) if obstacles.iter().any(|it| it.is_in(&why)) => {
+                attempt(&[MEMORY_LIMIT, REPLICAS_NEEDED, DISK_NEEDED]).await?
             }
             ran => ran?,
         };

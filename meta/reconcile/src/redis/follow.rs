@@ -140,7 +140,7 @@ impl RedisServers {
             None => vec![request(&[setup.replicaof, "NO", "ONE"])],
         };
         let rewrites = setup.has_config && config_file::prepare_by(to, &mut setup).await?;
-        if transact(to, requests, is_full && setup.has_config).await?.is_none() {
+        if transact(to, requests, is_full).await?.is_none() {
             let held = StoredMarks::read(to, self).await?;
             return Err(carrying(outranked(address, &held, *guard)));
         }

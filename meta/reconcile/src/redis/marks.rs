@@ -12,7 +12,7 @@ use codis_conventions::server_errors::Condition;
 
 use crate::redis::copies::Copies;
 use crate::redis::servers::RedisServers;
-use crate::redis::settings::transact_even_if_full;
+use crate::redis::settings::{DISK_NEEDED, REPLICAS_NEEDED, lift, transact_even_if_full};
 use crate::redis::{CallError, CallResult, Client, Request, Value, request};
 use crate::server::Marks;
 
@@ -327,9 +327,6 @@ pub(crate) async fn insist(
     script: &Request,
     reply: Option<Value>,
 ) -> CallResult<Value> {
-    // The old name of `min-replicas-to-write`, which all releases know.
-    const OFF: [(&str, &str); 2] =
-        [("min-slaves-to-write", "0"), ("stop-writes-on-bgsave-error", "no")];
     let refused = match good(reply.ok_or_else(CallError::odd)?) {
         Err(CallError::Refused(why))
             if Condition::NoReplicas.is_in(&why) || Condition::CannotPersist.is_in(&why) =>
@@ -338,18 +335,11 @@ pub(crate) async fn insist(
         }
         answer => return answer,
     };
-    let mut all = Vec::new();
-    let mut again = Vec::new();
-    let known = connection.calls(&OFF.map(|(name, _)| request(&["CONFIG", "GET", name]))).await?;
-    for ((name, off), known) in OFF.into_iter().zip(known) {
-        let known = known.into_texts().pop().ok_or_else(|| CallError::Refused(refused.clone()))?;
-        all.push(request(&["CONFIG", "SET", name, off]));
-        again.push(request(&["CONFIG", "SET", name, &known]));
-    }
-    all.push(script.clone());
-    all.extend(again);
-    let replies = transact_even_if_full(connection, all).await?;
-    replies.and_then(|replies| replies.into_iter().nth(OFF.len())).ok_or_else(CallError::odd)
+    let lifted = lift(connection, &[REPLICAS_NEEDED, DISK_NEEDED]).await?;
+    let (off, again) = lifted.ok_or(CallError::Refused(refused))?;
+    let place = off.len();
+    let replies = transact_even_if_full(connection, [off, vec![script.clone()], again].concat());
+    replies.await?.and_then(|replies| replies.into_iter().nth(place)).ok_or_else(CallError::odd)
 }
 
 /// The numbers that a script has returned. `None` for any other reply.

@@ -137,8 +137,30 @@ pub(crate) async fn setting(connection: &mut Client, name: &str) -> CallResult<O
     Ok(pair.and_then(|pair| pair.into_texts().into_iter().nth(1)))
 }
 
+/// Settings that make a server refuse writes, with the values that turn them off. All releases know
+/// the old name of `min-replicas-to-write`.
+pub(crate) const MEMORY_LIMIT: (&str, &str) = ("maxmemory", "0");
+pub(crate) const REPLICAS_NEEDED: (&str, &str) = ("min-slaves-to-write", "0");
+pub(crate) const DISK_NEEDED: (&str, &str) = ("stop-writes-on-bgsave-error", "no");
+
+/// The requests that turn such settings off, and those that restore them. `None` without CONFIG.
+pub(crate) async fn lift(
+    connection: &mut Client,
+    limits: &[(&str, &str)],
+) -> CallResult<Option<(Vec<Request>, Vec<Request>)>> {
+    let questions =
+        Vec::from_iter(limits.iter().map(|(name, _)| request(&["CONFIG", "GET", name])));
+    let both = |((name, off), known): (&(&str, &str), Value)| {
+        Some((set(name, off), set(name, known.into_texts().get(1)?)))
+    };
+    Ok(limits.iter().zip(connection.ask(&questions).await?).map(both).collect())
+}
+
 /// Runs a transaction. A server that `is_full` queues no commands, so its limit is off meanwhile.
 /// All requests are sent together, so the limit returns even if the leader dies.
+///
+/// Without CONFIG, a short pause of writes has that effect, but only for commands such as REPLICAOF
+/// that are no writes. It ends by itself, because CLIENT UNPAUSE would end other pauses too.
 pub(crate) async fn transact(
     connection: &mut Client,
     requests: Vec<Request>,
@@ -147,9 +169,9 @@ pub(crate) async fn transact(
     if !is_full {
         return connection.transact(requests).await;
     }
-    let limit = connection.call(&["CONFIG", "GET", "maxmemory"]).await?.into_texts().pop();
-    let set = |value: &str| vec![set("maxmemory", value)];
-    connection.transact_between(set("0"), requests, set(&limit.ok_or_else(CallError::odd)?)).await
+    let pause = || (vec![request(&["CLIENT", "PAUSE", "100", "WRITE"])], Vec::new());
+    let (before, after) = lift(connection, &[MEMORY_LIMIT]).await?.unwrap_or_else(pause);
+    connection.transact_between(before, requests, after).await
 }
 
 /// Runs a transaction that watches no key, also if the server is out of memory.

@@ -34,6 +34,19 @@ fn flush(server: &Redis) {
     assert_eq!(server.client().run("FLUSHALL"), Value::ok());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_empties_a_server_that_refuses_writes_and_leaves_its_settings() {
+    for (name, value) in [("maxmemory", "1000"), ("min-replicas-to-write", "1")] {
+        let (server, servers) = (redis(), RedisServers::new(String::new()));
+        let run_id = admit(&servers, &server).await;
+        assert_eq!(server.client().call(&["CONFIG", "SET", name, value]), Value::ok());
+        let flushed = servers.flush(&server.address(), &run_id, Guard::AtMost(u64::MAX)).await;
+        flushed.expect("it is emptied");
+        assert_eq!(server.client().run("DBSIZE"), Value::Integer(0));
+        assert_eq!(server.client().call(&["CONFIG", "GET", name]).items()[1].text(), value);
+    }
+}
+
 fn copies(server: &Redis) -> Vec<String> {
     let users = server.client().run("ACL USERS");
     users.items().iter().map(Value::text).filter(|user| user.starts_with(PREFIX)).collect()

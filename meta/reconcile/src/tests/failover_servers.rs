@@ -544,6 +544,20 @@ async fn a_master_that_is_out_of_memory_becomes_a_replica_and_keeps_its_limit() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_master_without_config_that_is_out_of_memory_becomes_a_replica() {
+    let (full, other) = (redis_with(&["--rename-command", "CONFIG", "hidden"]), redis());
+    assert_eq!(full.client().run("hidden SET maxmemory 1000"), Value::ok());
+    let (servers, master) = (RedisServers::new(String::new()), other.address());
+    let run_id = servers.observe(&master).await.expect("it answers").stored_run_id().to_owned();
+    let marks = crate::Marks { fence: 1, order: 0 };
+    servers.admit(&master, (&run_id, 1), marks).await.expect("it is let in");
+    let (address, guard) = (full.address(), crate::Guard::AtMost(1));
+    let followed = servers.follow(ProcessAt::any(&address), Some(ProcessAt::any(&master)), guard);
+    followed.await.expect("it follows");
+    until("it has a link", async || is_linked(&full, &other)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn servers_without_config_follow_a_new_master() {
     let hardened = || redis_with(&["--rename-command", "CONFIG", "hidden"]);
     let (mut master, replica) = (hardened(), hardened());
