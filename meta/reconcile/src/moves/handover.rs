@@ -124,15 +124,26 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         let until = self.mover.net.now() + self.rules.deadline / 16;
         while self.expire_due().await? && self.mover.net.now() < until {}
         let end = follow::written(&mut self.source).await?;
+        let copied = self.copy_up_to(end, began).await;
+        self.follow_expiry();
+        copied?;
+        self.settle_all_targets().await
+    }
+
+    /// Copies the writes before the offset `end`.
+    async fn copy_up_to(&mut self, end: u64, began: Duration) -> Result<(), Trouble> {
         while self.offset() < end || !self.is_done() {
             self.drop_busy(false);
             let waited = self.mover.net.now().saturating_sub(began);
             if waited >= self.deadline() || !self.large_are_nearly_equal() {
                 return Err(Trouble::Unfit(self.too_fast()));
             }
+            if self.offset() >= end {
+                self.leave_expiry_to_targets(waited);
+            }
             self.step().await?;
         }
-        self.settle_all_targets().await
+        Ok(())
     }
 
     /// The last step before the handover: gives large keys their times to live, and checks that no

@@ -14,6 +14,9 @@ pub(super) struct Keys {
     pub(super) found: VecDeque<Named>,
     /// Keys that were written to.
     pub(super) written: BTreeSet<Named>,
+    /// Keys that have expired or were evicted since clients wait; `None` unless that is left to the
+    /// targets. They count as written if the handover fails.
+    pub(super) expired: Option<BTreeSet<Named>>,
     /// Measured keys of one database, to be read next.
     pub(super) measured: VecDeque<Measured>,
     /// The last batch to be measured consisted only of keys found by the scan.

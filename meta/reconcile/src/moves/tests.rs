@@ -1,11 +1,12 @@
 //! Tests of single steps, in a metadata group whose state does not change.
 
 use std::sync::Arc;
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use codis_conventions::slots::slot;
 use codis_proto::meta::v1 as pb;
-use codis_testbed::{Redis, Value};
+use codis_testbed::{Redis, Relay, Value};
 use pb::RefusalCode;
 use pb::command::Change;
 use pb::slot_action::{Copying as CopyingPhase, Pending, Phase};
@@ -121,6 +122,46 @@ async fn with_large_copy(
         Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
     copying.catch_up().await.expect("it is copied");
     rest(&mut copying).await;
+}
+
+#[tokio::test]
+async fn a_handover_does_not_chase_evictions_and_the_next_attempt_copies_them() {
+    let (from, to) = (Redis::start(), Redis::start());
+    let fill = "for i = 1, 10000 do redis.call('SET', '{large}' .. i, i) end";
+    assert!(from.client().call(&["EVAL", fill, "0"]).error().is_none());
+    let (mut state, relay) =
+        (with_large_key(&from, &to), Relay::distant(&to.address(), Duration::from_millis(30)));
+    state.groups.get_mut(&2).expect("it is there").servers[0].address = relay.address();
+    let parts = Parts::new(&state);
+    let (mover, moment) = (parts.mover(), parts.exclusion.moment());
+    let plan: &Plan = &Plan::all(&state)[&1];
+    let destinations = Destinations::of_slots(plan, &plan.moves);
+    let mut copying =
+        Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
+    copying.catch_up().await.expect("it is copied");
+
+    // In the replication stream, an eviction or an expiry is a DEL.
+    let (mut client, (running, stopped)) = (from.client(), std::sync::mpsc::channel::<()>());
+    // These take several steps, during which more follow.
+    let delete = "for i = 1, 3000 do redis.call('DEL', '{large}' .. i) end";
+    assert!(client.call(&["EVAL", delete, "0"]).error().is_none());
+    let evictions = std::thread::spawn(move || {
+        let runs = |_: &u32| {
+            stopped.recv_timeout(Duration::from_millis(2)) == Err(RecvTimeoutError::Timeout)
+        };
+        (3001..=10000)
+            .take_while(runs)
+            .for_each(|it| drop(client.run(&format!("DEL {{large}}{it}"))));
+    });
+    copying.finish(mover.net.now()).await.expect("clients write nothing");
+    drop(running);
+    evictions.join().expect("it does not panic");
+    let keys = |server: &Redis| server.client().run("KEYS {large}*").items().len();
+    assert!(keys(&from) > 0, "it has waited for the last eviction");
+    assert_eq!(to.client().run("EXISTS {large}1"), Value::Integer(0));
+
+    copying.finish(mover.net.now()).await.expect("nothing is written");
+    assert_eq!(keys(&to), keys(&from));
 }
 
 #[tokio::test]

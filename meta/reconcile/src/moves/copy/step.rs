@@ -223,6 +223,13 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 }
                 let named = (database, key.to_vec());
                 let mirror = large.get_mut(&named);
+                let is_removal = || ["DEL", "UNLINK", "HDEL"].iter().any(|it| command.is(it));
+                if let Some(expired) =
+                    keys.expired.as_mut().filter(|_| mirror.is_none() && is_removal())
+                {
+                    expired.insert(named);
+                    return;
+                }
                 if mirror.is_none_or(|mirror| mirror.note(key, command) == Noted::Lost) {
                     if large.remove(&named).is_some() {
                         given_up.insert(named.clone());
