@@ -272,7 +272,7 @@ fn may_lose_data(
         return Ok(());
     }
     let why = reason!(HasOwnKeys { server: address, keys, quoted: word(address) });
-    // A leader has made it a master, but it has no later tick: it was the donor of an earlier attempt.
+    // A leader has admitted it, but it has no later tick: it was the donor of an earlier attempt.
     let was_donor =
         |it: &pb::promotion::Failover| seen.is_admitted && (1..=it.tick).contains(&seen.tick);
     match promotion.failover.as_ref().is_some_and(was_donor) {

@@ -83,9 +83,9 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         self.source.ask(requests, STEP_MAX).await.map(|_| true)
     }
 
-    /// Keys go on expiring while clients wait, and with a distant target some do in every step. Their
-    /// copies expire by themselves, so the handover need not wait for that. But a target may announce
-    /// such a key again, so a source with notifications gets half of the time first.
+    /// Keys go on expiring while clients wait, and with a distant target some do in every step.
+    /// Their copies expire by themselves, so the handover need not wait for that. But a target may
+    /// announce such a key again, so a source with notifications gets half of the time first.
     pub(in super::super) fn leave_expiry_to_targets(&mut self, waited: Duration) {
         if self.expiries.is_none() || waited >= self.deadline() / 2 {
             self.keys.expired.get_or_insert_default();
