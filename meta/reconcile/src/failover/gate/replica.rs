@@ -272,9 +272,12 @@ fn may_lose_data(
         return Ok(());
     }
     let why = reason!(HasOwnKeys { server: address, keys, quoted: word(address) });
-    // A leader has admitted it, but it has no later tick: it was the donor of an earlier attempt.
-    let was_donor =
-        |it: &pb::promotion::Failover| seen.is_admitted && (1..=it.tick).contains(&seen.tick);
+    // A leader has admitted it, and the new master has copied its last tick: it was the donor of an
+    // earlier attempt. One that is already left to an operator stays so.
+    let was_donor = |it: &pb::promotion::Failover| {
+        let has_given = it.tick > 0 && seen.tick == it.tick && lead(seen, master).is_some();
+        seen.is_admitted && has_given && server.sync_failure.is_empty()
+    };
     match promotion.failover.as_ref().is_some_and(was_donor) {
         true => Err(Objection::Wait(why)),
         // It may be a replica that was restarted, which is compared once the promotion is over.
@@ -325,23 +328,31 @@ mod tests {
 
     #[test]
     fn of_the_masters_that_a_failover_finds_only_a_former_donor_needs_no_operator() {
-        let seen = |tick, is_admitted| Observation {
+        let seen = |tick, is_admitted, history: &str| Observation {
             tick,
             is_admitted,
             marks: Some(crate::Marks::default()),
-            ..Observation::with_fields("role:master db0:keys=100")
+            ..Observation::with_fields(&format!(
+                "role:master db0:keys=100 master_repl_offset:500 master_replid:{history}"
+            ))
         };
+        let master = seen(51, true, "new master_replid2:old second_repl_offset:501");
         let failover = Some(pb::promotion::Failover { tick: 50, ..Default::default() });
         let promotion = pb::Promotion { epoch: 9, failover, ..Default::default() };
-        let server = pb::Server { address: "a:1".into(), has_followed: true, ..Default::default() };
-        let is_compared_later = |other: Observation| {
+        for (other, sync_failure, is_compared_later) in [
+            (seen(50, true, "old"), "", true),
+            (seen(50, true, "old"), "it has keys of its own", false),
+            (seen(50, true, "older"), "", false),
+            (seen(50, false, "old"), "", false),
+            (seen(49, true, "old"), "", false),
+            (seen(51, true, "old"), "", false),
+        ] {
+            let (address, sync_failure) = ("a:1".into(), sync_failure.into());
+            let server = pb::Server { address, sync_failure, ..Default::default() };
             let (group, ground) = (Group::default(), Ground::Promotion(&promotion));
-            match may_lose_data(&group, (&server, &other), &seen(51, true), ground) {
-                Ok(()) => panic!("its data would be replaced without a comparison"),
-                Err(objection) => matches!(objection, Objection::Wait(_)),
-            }
-        };
-        let others = [seen(50, true), seen(50, false), seen(51, true), seen(0, true)];
-        assert_eq!(others.map(is_compared_later), [true, false, false, false]);
+            let objection = may_lose_data(&group, (&server, &other), &master, ground);
+            let waits = matches!(objection.expect_err("it has keys"), Objection::Wait(_));
+            assert_eq!(waits, is_compared_later, "{other:?}");
+        }
     }
 }
