@@ -127,7 +127,10 @@ async fn with_large_copy(
 #[tokio::test]
 async fn a_handover_does_not_chase_evictions_and_the_next_attempt_copies_them() {
     let (from, to) = (Redis::start(), Redis::start());
-    let fill = "for i = 1, 10000 do redis.call('SET', '{large}' .. i, i) end";
+    let fill = "for i = 1, 10000 do
+        redis.call('SET', '{large}' .. i, i)
+        redis.call('HSET', 'large', i, i)
+    end";
     assert!(from.client().call(&["EVAL", fill, "0"]).error().is_none());
     let (mut state, relay) =
         (with_large_key(&from, &to), Relay::distant(&to.address(), Duration::from_millis(30)));
@@ -140,7 +143,7 @@ async fn a_handover_does_not_chase_evictions_and_the_next_attempt_copies_them() 
         Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
     copying.catch_up().await.expect("it is copied");
 
-    // In the replication stream, an eviction or an expiry is a DEL.
+    // In the replication stream, an eviction or an expiry is a DEL or an HDEL.
     let (mut client, (running, stopped)) = (from.client(), std::sync::mpsc::channel::<()>());
     // These take several steps, during which more follow.
     let delete = "for i = 1, 3000 do redis.call('DEL', '{large}' .. i) end";
@@ -149,9 +152,10 @@ async fn a_handover_does_not_chase_evictions_and_the_next_attempt_copies_them() 
         let runs = |_: &u32| {
             stopped.recv_timeout(Duration::from_millis(2)) == Err(RecvTimeoutError::Timeout)
         };
-        (3001..=10000)
-            .take_while(runs)
-            .for_each(|it| drop(client.run(&format!("DEL {{large}}{it}"))));
+        for number in (3001..=10000).take_while(runs) {
+            client.run(&format!("DEL {{large}}{number}"));
+            client.run(&format!("HDEL large {number}"));
+        }
     });
     copying.finish(mover.net.now()).await.expect("clients write nothing");
     drop(running);
@@ -160,8 +164,10 @@ async fn a_handover_does_not_chase_evictions_and_the_next_attempt_copies_them() 
     assert!(keys(&from) > 0, "it has waited for the last eviction");
     assert_eq!(to.client().run("EXISTS {large}1"), Value::Integer(0));
 
+    copying.catch_up().await.expect("it is copied");
     copying.finish(mover.net.now()).await.expect("nothing is written");
     assert_eq!(keys(&to), keys(&from));
+    assert_eq!(to.client().run("HLEN large"), from.client().run("HLEN large"));
 }
 
 #[tokio::test]

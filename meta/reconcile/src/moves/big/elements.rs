@@ -65,6 +65,8 @@ pub(super) struct Elements {
     /// The cursor of the scan; `None` when it is over.
     cursor: Option<Vec<u8>>,
     written: BTreeSet<Vec<u8>>,
+    /// See [`super::Mirror::put_aside`].
+    expired: BTreeSet<Vec<u8>>,
     /// The previous request was for the scan.
     walked: bool,
     /// The lowest or the highest elements may have been removed.
@@ -84,6 +86,7 @@ impl Elements {
             kind,
             cursor: Some(b"0".to_vec()),
             written: BTreeSet::new(),
+            expired: BTreeSet::new(),
             walked: false,
             popped: [false; 2],
             repeated: Vec::new(),
@@ -112,6 +115,16 @@ impl Elements {
         }
         self.written.extend(places.into_iter().map(|place| command.arg(place).to_vec()));
         Noted::Kept
+    }
+
+    pub(super) fn put_aside(&mut self, command: &Command<'_>) -> bool {
+        let is_expiry = command.is("HDEL") && command.is_whole();
+        self.expired.extend(command.args().skip(2).filter(|_| is_expiry).map(<[u8]>::to_vec));
+        is_expiry
+    }
+
+    pub(super) fn follow_expiry(&mut self) {
+        self.written.append(&mut self.expired);
     }
 
     /// The positions of a command's elements. `None` for a command that cannot be followed.

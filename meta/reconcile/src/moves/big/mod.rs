@@ -158,6 +158,22 @@ impl Mirror {
         }
     }
 
+    /// Takes the place of `note` while clients wait, if the command removes fields of a hash. These
+    /// have expired, and will in the copy too. Returns whether it does.
+    pub(super) fn put_aside(&mut self, command: &Command<'_>) -> bool {
+        match &mut self.content {
+            Content::Elements(elements) => elements.put_aside(command),
+            Content::List(_) | Content::Text(_) | Content::Stream(_) => false,
+        }
+    }
+
+    /// The fields that were put aside count as written from now on.
+    pub(super) fn follow_expiry(&mut self) {
+        if let Content::Elements(elements) = &mut self.content {
+            elements.follow_expiry();
+        }
+    }
+
     /// The next requests to the source. They run atomically, together with a request for its
     /// offset.
     pub(super) fn ask(&mut self, key: &[u8]) -> Vec<Request> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use codis_conventions::reserved::HANDOVER_CHANNEL;
 use futures_util::future::join_all;
 
+use super::super::big::Mirror;
 use super::super::keys::Named;
 use super::super::link::{CALL_MAX, Link};
 use super::super::{Member, Servers};
@@ -95,6 +96,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     /// Ends that. The next attempt, if there is one, removes the copies of these keys.
     pub(in super::super) fn follow_expiry(&mut self) {
         self.keys.written.extend(self.keys.expired.take().into_iter().flatten());
+        self.large.values_mut().for_each(Mirror::follow_expiry);
     }
 
     /// Publishes the mark on the source and the targets, when nothing more is written to them. A

@@ -222,13 +222,13 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                     snapshot.note(database, key);
                 }
                 let named = (database, key.to_vec());
-                let mirror = large.get_mut(&named);
-                let is_removal = || ["DEL", "UNLINK", "HDEL"].iter().any(|it| command.is(it));
-                if let Some(expired) =
-                    keys.expired.as_mut().filter(|_| mirror.is_none() && is_removal())
-                {
-                    expired.insert(named);
-                    return;
+                let mut mirror = large.get_mut(&named);
+                if let Some(expired) = &mut keys.expired {
+                    let is_removal = ["DEL", "UNLINK", "HDEL"].iter().any(|it| command.is(it));
+                    if mirror.as_mut().map_or(is_removal, |mirror| mirror.put_aside(command)) {
+                        expired.extend(mirror.is_none().then_some(named));
+                        return;
+                    }
                 }
                 if mirror.is_none_or(|mirror| mirror.note(key, command) == Noted::Lost) {
                     if large.remove(&named).is_some() {
