@@ -1,8 +1,8 @@
 //! The clients of the product: they load its data, keep writing, and read everything back.
 
 use crate::cluster::say;
-use crate::draw::{Memory, Setup};
 use crate::ledger::{Ledger, Write};
+use crate::plan::{Memory, Setup};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::MEMORY_BYTES_MAX;
 use crate::status::key_in_part;

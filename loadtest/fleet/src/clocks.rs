@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, say};
 use crate::distance;
-use crate::draw::{Setup, Victim};
+use crate::plan::{Setup, Victim};
 use codis_testbed::{FakeClock, Host, Network};
 use fastrand::Rng;
 

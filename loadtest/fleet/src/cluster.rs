@@ -2,7 +2,7 @@
 
 use crate::clocks;
 use crate::distance;
-use crate::draw::{Naming, Place, Replication, Setup, Victim};
+use crate::plan::{Naming, Place, Replication, Setup, Victim};
 use crate::releases::{Installed, Release};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::{PASSWORD, Server};

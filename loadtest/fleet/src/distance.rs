@@ -1,7 +1,7 @@
 //! Puts machines in regions, and sets the delay between these.
 
 use crate::cluster::{Cluster, say};
-use crate::draw::Setup;
+use crate::plan::Setup;
 use crate::rules::PATIENCE;
 use codis_testbed::{Host, Network};
 use fastrand::Rng;

@@ -2,8 +2,8 @@
 
 use crate::clients::Session;
 use crate::cluster::{Cluster, PROXY_ADMIN_PORT, kill, relaunch, say};
-use crate::draw::{Disk, Fault, Persistence, Setup, Victim};
 use crate::operator::{POLL_INTERVAL, follows};
+use crate::plan::{Disk, Fault, Persistence, Setup, Victim};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::status::Status;
 use codis_testbed::{Node, http_get};

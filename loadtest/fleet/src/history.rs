@@ -5,9 +5,6 @@ use crate::clients::{Clients, Session};
 use crate::clocks;
 use crate::cluster::{Cluster, kill, relaunch, say};
 use crate::distance;
-use crate::draw::{
-    Episode, Extras, NameFault, Operation, Persistence, Plan, Pressure, Reshape, Round,
-};
 use crate::faults::{Damage, Strike, Survives};
 use crate::imports;
 use crate::ledger::{Allowance, Exposure};
@@ -16,6 +13,9 @@ use crate::names;
 use crate::operations::{self, Groups, Outcome};
 use crate::operator::{self, Healed};
 use crate::password;
+use crate::plan::{
+    Episode, Extras, NameFault, Operation, Persistence, Plan, Pressure, Reshape, Round,
+};
 use crate::promotions;
 use crate::releases::Installed;
 use crate::rules::{Broken, Checked, PATIENCE, Rule};

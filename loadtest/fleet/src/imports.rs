@@ -3,7 +3,7 @@
 
 use crate::clients::{Session, read_patiently};
 use crate::cluster::{Cluster, last_lines, say};
-use crate::draw::{Import, ImportFault, Memory, Persistence, Setup};
+use crate::plan::{Import, ImportFault, Memory, Persistence, Setup};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::Server;
 use crate::values::Command;

@@ -1,6 +1,6 @@
 //! Every write of a history, and the decision whether a missing one is a loss. It does no I/O.
 
-use crate::draw::Setup;
+use crate::plan::Setup;
 use crate::rules::{Checked, Rule};
 use crate::status::slot_of;
 use crate::values::{Item, Seen};
@@ -147,7 +147,8 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::{Allowance, Exposure, Ledger, Tally, Write};
-    use crate::draw::{Memory, Setup, plan};
+    use crate::draw::plan;
+    use crate::plan::{Memory, Setup};
     use crate::releases::Release;
     use crate::rules::Rule;
     use crate::values::{Item, Seen, Shape};

@@ -1,6 +1,6 @@
 //! `make fleet`: random histories of operations and faults on real servers and the real programs.
 //!
-//! A seed decides the [`draw::Plan`]. [`history`] carries it out on a [`cluster::Cluster`] while
+//! A seed decides the [`plan::Plan`]. [`history`] carries it out on a [`cluster::Cluster`] while
 //! [`clients`] write, and checks the [`rules`] after each episode. Each seed is a process with its
 //! own network, in which every server, member and proxy has a host. The seed does not decide the
 //! timing, so a failure may need several runs to appear again.
@@ -27,6 +27,7 @@ mod operations;
 mod operator;
 mod pairs;
 mod password;
+mod plan;
 mod pressure;
 mod promotions;
 mod releases;
@@ -45,8 +46,8 @@ mod watchdog;
 
 use clap::Parser;
 use codis_testbed::{FakeClock, Network, Sandbox, beside, not_tested};
-use draw::{NameFault, Plan};
 use parking_lot::Mutex;
+use plan::{NameFault, Plan};
 use releases::{Installed, Release};
 use std::fs::{self, File};
 use std::path::PathBuf;

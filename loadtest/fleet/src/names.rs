@@ -2,9 +2,9 @@
 
 use crate::clients::Session;
 use crate::cluster::{Cluster, kill, relaunch, say};
-use crate::draw::{Addresses, Disk, Fault, Move, Victim};
 use crate::faults::{Damage, Strike, Survives, on_disk};
 use crate::operator::{self, POLL_INTERVAL};
+use crate::plan::{Addresses, Disk, Fault, Move, Victim};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::Server;
 use crate::status::{Group, Status};

@@ -3,8 +3,8 @@
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, last_lines, say};
 use crate::distance;
-use crate::draw::{Beside, Naming, Operation};
 use crate::operator::{self, POLL_INTERVAL};
+use crate::plan::{Beside, Naming, Operation};
 use crate::rules::{Checked, Rule};
 use crate::status::Status;
 use codis_testbed::Process;

@@ -5,10 +5,11 @@
 use crate::clients::{Clients, Session};
 use crate::cluster::{Cluster, say};
 use crate::distance;
-use crate::draw::Memory;
+use crate::plan::Memory;
 use crate::rules::{Checked, Rule};
 use crate::server::{Info, Server};
-use crate::status::{Group, Status};
+use crate::status::{Group, Status, slot_of};
+use codis_testbed::Value;
 use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -151,7 +152,7 @@ fn upgrade_replicas(cluster: &mut Cluster, status: &Status) {
             // The operator does not erase a server that has more than its master.
             if !cluster.server(address).release.reads(release)
                 && is_serving(cluster, status, group)
-                && !has_much_more(cluster, address, &group.servers[0])
+                && !has_much_more(cluster, status, group, address)
                 // A failover may have made it the master that has just answered.
                 && cluster.status().is_ok_and(|now| now.master(group.gid) == group.servers[0])
             {
@@ -171,9 +172,15 @@ fn is_serving(cluster: &Cluster, status: &Status, group: &Group) -> bool {
         && status.key_in(group.gid).is_none_or(read)
 }
 
-fn has_much_more(cluster: &Cluster, one: &str, other: &str) -> bool {
-    let keys = |address| cluster.server(address).info().map(|info| info.keys());
-    matches!((keys(one), keys(other)), (Ok(one), Ok(other)) if one > 2 * other + 4)
+/// Whether a server has many more of its group's keys than the master. An old snapshot may also
+/// have keys that have moved away since.
+fn has_much_more(cluster: &Cluster, status: &Status, group: &Group, address: &str) -> bool {
+    let is_own = |key: &&Value| status.slots[slot_of(&key.text())].gid == group.gid;
+    let keys = |address: &str| {
+        let all = cluster.server(address).call(&["KEYS", "*"]);
+        all.map(|all| all.items().iter().filter(is_own).count())
+    };
+    matches!((keys(address), keys(&group.servers[0])), (Ok(one), Ok(other)) if one > 2 * other + 4)
 }
 
 /// The server with the newest data, as far as ticks show that.
@@ -215,7 +222,7 @@ fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u6
     if !group.servers.iter().all(is_ready) {
         return false;
     }
-    let fuller = group.servers.iter().find(|one| has_much_more(cluster, one, master));
+    let fuller = group.servers.iter().find(|one| has_much_more(cluster, status, group, one));
     let is_asked = group.servers[1..].iter().any(|it| status.offered("promote", it).is_some());
     // No read can show this for a group without slots.
     let is_stuck =

@@ -2,8 +2,8 @@
 
 use crate::clients::Session;
 use crate::cluster::{Cluster, say};
-use crate::draw::{Persistence, Pressure};
 use crate::faults::Strike;
+use crate::plan::{Persistence, Pressure};
 use crate::rules::{Checked, Rule};
 use crate::values::command;
 use std::thread::sleep;

@@ -1,7 +1,7 @@
 //! A Redis server on its own host, with files that outlive its process.
 
 use crate::cluster::last_lines;
-use crate::draw::{Memory, Naming, Persistence, Place, Setup};
+use crate::plan::{Memory, Naming, Persistence, Place, Setup};
 use crate::releases::Release;
 use codis_testbed::{Client, Host, Process, Value, encode, eventually};
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, prlimit};

@@ -2,8 +2,8 @@
 
 use crate::cluster::{Cluster, say};
 use crate::distance;
-use crate::draw::Reshape;
 use crate::operator::{HESITATION, POLL_INTERVAL, allow_evictions, follows, sync_left_alone};
+use crate::plan::Reshape;
 use crate::rules::{Checked, Rule};
 use crate::server::Server;
 use crate::status::{Group, Status};

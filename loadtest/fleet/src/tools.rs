@@ -1,8 +1,8 @@
 //! What other teams and their tools do to the servers of a group, without telling the product.
 
 use crate::cluster::{Cluster, say};
-use crate::draw::Place;
 use crate::operator::{POLL_INTERVAL, follows};
+use crate::plan::Place;
 use crate::releases::Release;
 use crate::server::Server;
 use crate::status::Group;

@@ -1,7 +1,7 @@
 //! Holds a group between two states, so that the next fault meets it there.
 
 use crate::cluster::{Cluster, say};
-use crate::draw::Transition;
+use crate::plan::Transition;
 use crate::server::Server;
 use crate::status::Group;
 use fastrand::Rng;

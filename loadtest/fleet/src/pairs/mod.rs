@@ -14,8 +14,8 @@ use codis_state::operations::{Kind, Wanted};
 
 use crate::clients::Clients;
 use crate::cluster::say;
-use crate::draw::{Memory, Setup};
 use crate::ledger::{Allowance, Exposure};
+use crate::plan::{Memory, Setup};
 use crate::rules::{Checked, Rule};
 use commands::Begun;
 use product::{Product, wait};
