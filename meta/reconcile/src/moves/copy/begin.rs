@@ -81,7 +81,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         source: &mut Link<N::Connection>,
         (offset, ranks): (u64, Ranks),
     ) -> Result<Option<Snapshot<N::Connection>>, Trouble> {
-        if !is_wanted(plan, destinations, walk) {
+        if !is_wanted(plan, destinations, walk) || self.admission.avoids_snapshots(destinations) {
             return Ok(None);
         }
         let id = follow::replication_id(source).await?;
