@@ -118,10 +118,10 @@ table! { (Severity, Effect, Remedy);
          ends, the server saves nothing and syncs no replica. Check its disk, and kill its child process if that hangs"
         "组 {group} 的{role} {server} 正在写入的快照已有 {seconds} 秒没有进展。在它结束之前，该服务器无法保存数据，\
          也无法同步从节点。请检查其磁盘；若其子进程已挂起，请终止该进程";
-    ServerOutOfMemory { role, server, group, used, max } Risk WriteErrors CheckServer
+    ServerOutOfMemory { role, server, group, used, max, policy } Risk WriteErrors CheckServer
         "{role} {server} of group {group} refuses writes (OOM): it uses {used} bytes, its maxmemory is {max} and its \
-         policy noeviction. Raise its maxmemory, or add a group"
-        "组 {group} 的{role} {server} 拒绝写入（OOM）：已用 {used} 字节，maxmemory 为 {max}，策略为 noeviction。\
+         policy {policy} finds no key to evict. Raise its maxmemory, or add a group"
+        "组 {group} 的{role} {server} 拒绝写入（OOM）：已用 {used} 字节，maxmemory 为 {max}，策略 {policy} 没有可淘汰的键。\
          请调高其 maxmemory，或添加一个组";
     ServerLacksReplicas { role, server, group, count, wanted } Risk WriteErrors CheckServer
         "{role} {server} of group {group} refuses writes (NOREPLICAS): {count} replicas keep up, \

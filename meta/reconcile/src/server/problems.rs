@@ -141,11 +141,17 @@ pub(crate) fn condition(role: &str, server: &str, group: u32, polled: &Polled) -
         let Lag { ms, bytes } = polled.lag.filter(|lag| lag.ms > LAG_MS_MAX)?;
         return Some(problem!(ReplicaLags { role, server, group, seconds: ms / 1000, bytes }));
     }
+    let has_expiring = seen.info.keyspace.values().any(|database| database.expiring > 0);
     if let Some((used, max)) = memory.counted_bytes().zip(memory.limit_bytes())
         && used > max
-        && memory.policy.as_deref() == Some("noeviction")
+        && let Some(policy) = memory.policy.as_deref()
+        && match policy.split('-').next() {
+            Some("allkeys") => seen.keys_of_clients() == 0,
+            Some("volatile") => !has_expiring,
+            _ => true,
+        }
     {
-        return Some(problem!(ServerOutOfMemory { role, server, group, used, max }));
+        return Some(problem!(ServerOutOfMemory { role, server, group, used, max, policy }));
     }
     if let Some((count, wanted)) = replication.good_replicas.zip(seen.settings.min_replicas)
         && count < wanted
@@ -198,7 +204,10 @@ mod tests {
             ("role:slave loading:1", "is loading its data (0 %)"),
             (full, "(OOM): it uses 120 bytes, its maxmemory is 100"),
             (&format!("{full} mem_not_counted_for_evict:30"), ""),
-            (&full.replace("noeviction", "allkeys-lru"), ""),
+            (&full.replace("noeviction", "allkeys-lru db0:keys=9,expires=0"), ""),
+            (&full.replace("noeviction", "allkeys-lru"), "allkeys-lru finds no key to evict"),
+            (&full.replace("noeviction", "volatile-ttl db0:keys=9,expires=0"), "volatile-ttl"),
+            (&full.replace("noeviction", "volatile-ttl db0:keys=9,expires=1"), ""),
             ("role:master rdb_last_bgsave_status:err", "(MISCONF): its last snapshot"),
             ("role:master rdb_last_bgsave_status:err stop-writes-on-bgsave-error:no", ""),
             ("role:master rdb_last_bgsave_status:err save:\"\"", ""),
