@@ -161,6 +161,29 @@ fn servers_that_get_each_others_addresses_keep_their_data_and_their_groups() {
 
 #[test]
 #[ignore = "runs in make test-full"]
+fn a_server_whose_marks_were_evicted_is_known_by_its_keys() {
+    if is_outside("a_server_whose_marks_were_evicted_is_known_by_its_keys") {
+        return;
+    }
+    let (mut named, swapped) = (Named::start(false), [(1, 3), (3, 1)]);
+    named.cluster.group.members[0].kill();
+    let mut client = named.servers[3].client();
+    client.run("CONFIG SET replica-read-only no");
+    for key in client.run("KEYS __codis*").items() {
+        assert_eq!(client.call(&["DEL", &key.text()]), Value::Integer(1));
+    }
+    named.restart(&swapped, true);
+    named.servers[3].client().run("CONFIG SET maxmemory-policy allkeys-random");
+    named.cluster.group.members[0].restart();
+    named.until_status_has(&format!("{} of group 1 leads to a server of group 2", name(1)));
+    assert_eq!(named.servers[3].client().call(&["GET", &key_of(600)]), Value::bulk("first"));
+    point(&mut named.names, &swapped);
+    named.until_it_replicates();
+    assert_eq!(named.shape(), [[0, 1], [2, 3]]);
+}
+
+#[test]
+#[ignore = "runs in make test-full"]
 fn empty_servers_that_were_taken_for_others_keep_the_writes_that_they_have_got() {
     if is_outside("empty_servers_that_were_taken_for_others_keep_the_writes_that_they_have_got") {
         return;

@@ -9,8 +9,9 @@ use std::ops::{Deref, DerefMut};
 use codis_client::{ConnectError, Login, good};
 use codis_conventions::fence::Fence;
 use codis_conventions::info::Info;
-use codis_conventions::reserved::FENCE_KEY;
+use codis_conventions::reserved::{FENCE_KEY, is_reserved};
 use codis_problems::reason;
+use codis_service::names::is_name;
 use tokio::time::Instant;
 
 use super::copies::Copies;
@@ -119,7 +120,8 @@ impl RedisServers {
             connection.is_provisional = false;
             return Ok(());
         }
-        let (own, credentials) = (address.to_owned(), self.credentials_of(connection).await?);
+        let (own, credentials) =
+            (address.to_owned(), self.credentials_of(address, connection).await?);
         let checked = Member::read_stale(node, move |it| proof::check(it, &own, &credentials));
         checked.await.map_err(io::Error::other)?.map_err(|mismatch| {
             let (address, run_id) = (address.to_owned(), connection.run_id.clone());
@@ -127,7 +129,11 @@ impl RedisServers {
         })
     }
 
-    async fn credentials_of(&self, connection: &mut Proven) -> CallResult<Credentials> {
+    async fn credentials_of(
+        &self,
+        address: &str,
+        connection: &mut Proven,
+    ) -> CallResult<Credentials> {
         let questions = [
             Copies::question(),
             request(&["GET", FENCE_KEY]),
@@ -142,8 +148,11 @@ impl RedisServers {
         let key = key.into_text();
         let key = Fence::parse(FENCE_KEY, &key, &self.secret);
         let group = Copies::of(users, &info, self.seal()).fence().with_key(key, &run_id).group;
+        let is_unmarked = !is_hidden && group == 0 && is_name(address);
+        let keys = if is_unmarked { some_keys(connection, &info).await? } else { Vec::new() };
         Ok(Credentials {
             run_id,
+            keys,
             port: info.process.port,
             announced: announced.into_items().and_then(|mut it| it.pop()).map(Value::into_text),
             group: (!is_hidden).then_some(group),
@@ -151,4 +160,20 @@ impl RedisServers {
             master: master_address(&info.replication),
         })
     }
+}
+
+/// About a hundred keys of clients from a server's largest database; none if it refuses to tell.
+async fn some_keys(connection: &mut Proven, info: &Info) -> CallResult<Vec<(u32, Vec<u8>)>> {
+    let Some((&database, _)) = info.keyspace.iter().max_by_key(|(_, it)| it.keys) else {
+        return Ok(Vec::new());
+    };
+    let questions = [
+        request(&["SELECT", &database.to_string()]),
+        request(&["SCAN", "0", "COUNT", "100"]),
+        request(&["SELECT", "0"]),
+    ];
+    let page = connection.ask(&questions).await?.into_iter().nth(1).and_then(Value::into_items);
+    let keys = page.and_then(|mut it| it.pop()).map(Value::into_list).unwrap_or_default();
+    let keys = keys.into_iter().filter_map(Value::into_bytes).filter(|key| !is_reserved(key));
+    Ok(keys.map(|key| (database, key)).collect())
 }

@@ -2,12 +2,14 @@
 //!
 //! A server is one process, known by its run id. Stock Redis has no identity that outlives a
 //! process. So a new process takes a server's place on its address alone, unless something shows
-//! that it is another one. That is the name which it announces, or the group in its data.
+//! that it is another one. That is the name which it announces, or the group in its data. If
+//! eviction has removed that mark, the slots of its keys show the group.
 
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_service::address::host_port;
 use codis_service::names::is_name;
+use codis_state::placement::Placement;
 use codis_state::version::V5;
 
 /// What a process that is not in the state says about itself.
@@ -20,6 +22,8 @@ pub(crate) struct Credentials {
     /// The group that its data belongs to, or 0 for none. `None` while it does not show its data.
     pub(crate) group: Option<u32>,
     pub(crate) has_keys: bool,
+    /// Some keys of clients with their database, if it has a host name and no mark of a group.
+    pub(crate) keys: Vec<(u32, Vec<u8>)>,
     /// The address that it is told to follow.
     pub(crate) master: Option<String>,
 }
@@ -59,6 +63,23 @@ fn servers(state: &pb::State) -> impl Iterator<Item = (&pb::Server, u32, bool)> 
     })
 }
 
+/// The one group to which all of these keys belong, unless a move explains any of them in `own`.
+fn other_owner(state: &pb::State, own: u32, keys: &[(u32, Vec<u8>)]) -> Option<u32> {
+    let rules = state.placement.clone().unwrap_or_default();
+    if rules.change.is_some() || rules.leftovers_at.contains(&own) {
+        return None;
+    }
+    let placement = Placement::of(&rules.rules).ok()?;
+    let is_foreign = |slot: &&pb::Slot| {
+        let is_coming = slot.action.as_ref().is_some_and(|it| it.target == own);
+        slot.group != own && !is_coming && !slot.leftovers_at.contains(&own)
+    };
+    let slots = keys.iter().map(|(database, key)| usize::from(placement.place(*database, key)));
+    let mut groups = slots.map(|slot| state.slots.get(slot).filter(is_foreign).map(|it| it.group));
+    let first = groups.next()?;
+    first.filter(|_| groups.all(|it| it == first))
+}
+
 /// Whether the process `run_id` may be used at `address` without [`check`]. An address outside the
 /// product stands for no process, so its users make checks of their own.
 pub(crate) fn is_known(state: &pb::State, address: &str, run_id: &str) -> bool {
@@ -84,7 +105,9 @@ pub(crate) fn check(state: &pb::State, address: &str, it: &Credentials) -> Resul
     }
     let own = servers(state).find(|(server, ..)| server.address == address);
     let Some((own, group, is_master)) = own else { return Ok(()) };
-    let Some(of_data) = it.group.filter(|of_data| *of_data != group) else { return Ok(()) };
+    let Some(marked) = it.group.filter(|marked| *marked != group) else { return Ok(()) };
+    let may_have_moved = state.version >= V5 && is_name(address) && !announces(address);
+    let of_data = other_owner(state, group, &it.keys).filter(|_| may_have_moved).unwrap_or(marked);
     // With `replicaof`, it has copied the server that an outdated name of its master has led to.
     let is_its_master = |(other, of, _): (&pb::Server, u32, bool)| {
         of == group && it.master.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(&other.address))
@@ -92,9 +115,7 @@ pub(crate) fn check(state: &pb::State, address: &str, it: &Credentials) -> Resul
     let is_misled = !is_master && servers(state).any(is_its_master);
     // A server that an operator has moved here keeps its former data until it is synced.
     let had_process = own.restarted || !own.run_id.is_empty();
-    let may_have_moved = state.version >= V5 && is_name(address);
-    let may_be_theirs =
-        may_have_moved && state.groups.contains_key(&of_data) && !announces(address);
+    let may_be_theirs = may_have_moved && state.groups.contains_key(&of_data);
     let was_own = own.has_followed || own.deposed.is_some();
     if of_data != 0 && !is_misled && (was_own || had_process && (is_master || may_be_theirs)) {
         return Err(Mismatch::Group(of_data));
@@ -149,10 +170,36 @@ mod tests {
             ("a", true, ("new", "a.other", Some(0), false), Err(Mismatch::Foreign)),
         ] {
             let (run_id, announced) = (run.to_owned(), Some(announced.to_owned()));
-            let it =
-                Credentials { run_id, port: Some(1), announced, group, has_keys, master: None };
+            let it = Credentials { run_id, announced, group, has_keys, ..Default::default() };
+            let it = Credentials { port: Some(1), ..it };
             let found = check(&state(has_announced), &format!("{name}.redis:1"), &it);
             assert_eq!(found, wanted, "{name}: {it:?}");
+        }
+    }
+
+    #[test]
+    fn a_process_without_marks_belongs_to_the_group_of_its_keys() {
+        let mut state = state(false);
+        let slot = |slot: u32| pb::Slot { group: 1 + slot / 512, ..pb::Slot::default() };
+        state.slots = (0..1024).map(slot).collect();
+        // "ee" is in slot 202, "a" in 579 and "b" in 1017.
+        for (keys, announced, wanted) in [
+            (["a", "b"], "", Err(Mismatch::Group(2))),
+            (["a", "b"], "b.redis", Ok(())),
+            (["a", "ee"], "", Ok(())),
+            (["ee", "ee"], "", Ok(())),
+        ] {
+            let (keys, announced) =
+                (keys.map(|key| (0, key.into())).into(), Some(announced.into()));
+            let it = Credentials { group: Some(0), keys, announced, ..Default::default() };
+            assert_eq!(check(&state, "b.redis:1", &it), wanted, "{it:?}");
+        }
+        state.slots[579].leftovers_at = vec![1];
+        state.slots[1017].action = Some(pb::SlotAction { target: 1, ..Default::default() });
+        for key in ["a", "b"] {
+            let keys = vec![(0, key.into())];
+            let it = Credentials { group: Some(0), keys, ..Default::default() };
+            assert_eq!(check(&state, "b.redis:1", &it), Ok(()), "{key}");
         }
     }
 
