@@ -167,6 +167,7 @@ impl Engine {
             return;
         }
         self.core.note_failovers(topology);
+        let outdated = self.core.handshakes_outdated_by(topology);
         for server in self.core.servers_replaced_by(topology) {
             self.renew(server, "its address belongs to another process now");
         }
@@ -178,6 +179,9 @@ impl Engine {
         self.core.follow_writes(topology);
         let rules_before = self.core.routes.topology.rules;
         let asks_more = self.core.install_topology(topology);
+        for backend in outdated {
+            self.core.fail_backend(backend, "its name is no longer that of its group's master");
+        }
         if rules_before.access != topology.rules.access {
             self.core.mark_sessions();
             self.pause.on_access(&mut self.core);

@@ -134,25 +134,42 @@ fn a_topology_that_arrives_while_a_fenced_connection_closes_allows_reconnecting_
 fn requests_that_waited_for_a_connection_are_judged_by_the_topology_that_routed_them() {
     for failover_wait_us in [0, 5_000_000] {
         let mut rig = Rig::new(Settings { failover_wait_us, ..following() });
+        rig.install("10.0.0.1:1", &[]);
         // A second connection on its first attempt: requests wait for it.
         rig.ask("*2 $6 SELECT $1 3 ");
         rig.ask(GET);
         rig.engine.finish_turn();
         let effects = rig.engine.take_effects(Vec::new());
         let [Effect::Connect { backend, .. }] = effects[..] else { panic!("{effects:?}") };
-        rig.engine.on_topology(&one_group(2, "b:1", &["a:1"]));
+        rig.engine.on_topology(&one_group(3, "b:1", &["10.0.0.1:1"]));
         rig.engine.on_backend_open(backend);
-        let greeting = format!("+OK\r\n+OK\r\n+OK\r\n*0\r\n{}+OK\r\n", fence(2, "", 0));
+        let greeting = format!("+OK\r\n+OK\r\n+OK\r\n*0\r\n{}+OK\r\n", fence(3, "", 0));
         rig.engine.on_backend_bytes(backend, greeting.as_bytes());
         assert!(!rig.is_ready(backend));
         rig.serve();
         let replies = rig.replies();
         match failover_wait_us {
-            0 => assert!(replies.contains("the server's fence is at epoch 2"), "{replies}"),
+            0 => assert!(replies.contains("the server's fence is at epoch 3"), "{replies}"),
             _ => assert_eq!(requests(&rig.sent(rig.backend("b:1", 3))), [["GET", "k"]]),
         }
         rig.engine.audit().expect("healthy");
     }
+}
+
+#[test]
+fn a_write_that_waits_for_a_connection_is_not_sent_to_a_name_that_has_left_its_group() {
+    let mut rig = Rig::new(Settings { failover_wait_us: 5_000_000, ..following() });
+    rig.ask("*2 $6 SELECT $1 3 *3 $3 SET $1 k $1 v ");
+    rig.engine.finish_turn();
+    let effects = rig.engine.take_effects(Vec::new());
+    let [Effect::Connect { backend, .. }] = effects[..] else { panic!("{effects:?}") };
+    // The name is a spare's now, and leads to an empty server without a fence.
+    rig.engine.on_topology(&one_group(2, "b:1", &[]));
+    rig.engine.on_backend_open(backend);
+    assert_eq!(rig.sent(backend), b"");
+    rig.serve();
+    assert_eq!(requests(&rig.sent(rig.backend("b:1", 3))), [["SET", "k", "v"]]);
+    rig.engine.audit().expect("healthy");
 }
 
 #[test]
@@ -224,6 +241,19 @@ fn a_server_that_holds_the_data_of_another_group_is_not_used() {
             assert!(refusal.contains("leads to a server of group"), "{refusal}");
         }
     }
+}
+
+#[test]
+fn an_address_that_changes_its_group_is_checked_again_though_no_process_is_named() {
+    let mut rig = Rig::new(following());
+    rig.fence = fence(1, "two", 1);
+    let backend = rig.reconnect();
+    assert!(rig.is_ready(backend));
+    let mut topology = Topology::clone(&one_group(2, "a:1", &[]));
+    topology.groups[0].id = 2;
+    rig.engine.on_topology(&Arc::new(topology));
+    let refusal = rig.refusal();
+    assert!(refusal.contains("leads to a server of group 1, but belongs to group 2"), "{refusal}");
 }
 
 #[test]

@@ -4,8 +4,11 @@
 //! process is right wherever the name leads now, and a connection to another one is wrong. Without
 //! that knowledge, connections follow their name.
 
-use crate::engine::core::{Core, Server, State};
+use crate::engine::core::{Backend, Core, Server, State};
+use crate::ids::BackendId;
 use crate::topology::{Group, Process, Topology};
+use ahash::AHashMap;
+use codis_service::names::is_name;
 
 impl Core {
     /// The server whose connections must be made again because the name in `address` has moved.
@@ -17,24 +20,44 @@ impl Core {
         (!group.is_some_and(is_right)).then_some(index)
     }
 
-    /// The servers whose connections do not reach the master that `next` names at their address.
+    /// The servers whose address has another group in `next`, or whose connections do not reach the
+    /// master that it names there.
     pub(crate) fn servers_replaced_by(&self, next: &Topology) -> Vec<u16> {
+        let mut groups: AHashMap<&str, &Group> = AHashMap::new();
+        for group in next.groups.iter().filter(|_| self.settings.follows_group) {
+            let addresses = group.replicas.iter().flatten().chain([&group.master]);
+            groups.extend(addresses.map(|address| (&**address, group)));
+        }
         let known = &self.routes.topology.groups;
-        let replaced = |group: &Group| {
-            let process = group.tenure.process?;
+        let is_replaced = |server: &Server| {
+            let Some(&group) = groups.get(&*server.address) else { return false };
             // A handshake may have found a later process than the leader has.
             let is_same = |it: &Group| {
-                (it.id, it.tenure.process) == (group.id, Some(process)) && it.master == group.master
+                (it.id, it.tenure.process) == (group.id, group.tenure.process)
+                    && it.master == group.master
             };
-            if known.iter().any(is_same) {
-                return None;
-            }
-            let index = self.routes.server_named(group.master.as_bytes())?;
-            let server = &self.routes.servers[usize::from(index)];
-            // Requests that wait for a connection are meant for its present group.
-            (server.group != group.id || self.reaches_other(server, group)).then_some(index)
+            let names_process = group.master == server.address && group.tenure.process.is_some();
+            // Its connections and its waiting requests are those of its present group.
+            server.group != group.id
+                || names_process && !known.iter().any(is_same) && self.reaches_other(server, group)
         };
-        next.groups.iter().filter_map(replaced).collect()
+        let servers = (0..).zip(&self.routes.servers);
+        servers.filter(|(_, server)| is_replaced(server)).map(|(index, _)| index).collect()
+    }
+
+    /// The unfinished connections whose requests are for a master that `next` no longer has under
+    /// that host name. Their handshakes would not check for it any more.
+    pub(crate) fn handshakes_outdated_by(&self, next: &Topology) -> Vec<BackendId> {
+        let is_outdated = |it: &Backend| {
+            let is_its = |group: &Group| group.id == it.group && group.master == it.address;
+            matches!(it.state, State::Connecting | State::Handshake(_))
+                && self.settings.follows_group
+                && !it.replica
+                && !it.owes_nothing()
+                && is_name(&it.address)
+                && !next.groups.iter().any(is_its)
+        };
+        self.backends.iter().filter(|(_, it)| is_outdated(it)).map(|(backend, _)| backend).collect()
     }
 
     /// Whether a connection has reached another process than the master of `group`.

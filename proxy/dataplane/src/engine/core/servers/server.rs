@@ -134,6 +134,9 @@ impl ServerList {
         let dedicated = old.as_mut().map(|old| std::mem::take(&mut old.dedicated));
         let mut health =
             old.as_mut().map(|old| std::mem::take(&mut old.health)).unwrap_or_default();
+        if old.as_ref().is_some_and(|old| old.group != group) {
+            health.run = Box::default();
+        }
         if replica {
             // If it becomes a master again, its replicas are counted anew.
             (health.lacking_since_us, health.lacks_replicas, health.is_late) = (None, false, false);
