@@ -106,8 +106,12 @@ pub(crate) fn run(
         backup?.finish(&mut history.cluster, &history.clients)
     });
     let backed_up = backed_up.transpose()?.map(|it| format!("; {it}")).unwrap_or_default();
-    let imported = plan.import.map(|import| imports::run(&mut history.cluster, import));
+    let mut damages = Vec::new();
+    let imported = plan.import.map(|it| imports::run(&mut history.cluster, it, &mut damages));
     let imported = imported.transpose()?.map(|summary| format!("; {summary}")).unwrap_or_default();
+    if !damages.is_empty() {
+        history.settle(&Events { damages, ..Events::default() }, &mut Rng::with_seed(0))?;
+    }
     let mut named = String::new();
     for fault in &plan.name_faults {
         say(&format!("NAMES: {fault:?}"));
@@ -256,7 +260,7 @@ impl History {
             let (status, gid) = (&status, gids[rng.usize(..gids.len())]);
             events.damages = Strike { cluster, status, gid, is_alone: false, rng }.run(fault)?;
         }
-        declared.converge(cluster)?;
+        declared.converge(cluster, &self.clients)?;
         cluster.must("config set barrier_deadline=2s")?;
         self.settle(&events, rng)?;
         let now = &self.healed.replication_ids;

@@ -3,7 +3,8 @@
 
 use crate::clients::{Session, read_patiently};
 use crate::cluster::{Cluster, last_lines, say};
-use crate::plan::{Import, ImportFault, Memory, Persistence, Setup};
+use crate::faults::{Damage, Strike};
+use crate::plan::{Disk, Fault, Import, ImportFault, Memory, Persistence, Setup, Victim};
 use crate::rules::{Checked, PATIENCE, Rule};
 use crate::server::Server;
 use crate::values::Command;
@@ -44,8 +45,12 @@ fn writes(rng: &mut Rng, round: u64, is_filling: bool) -> Vec<Command> {
     lines.iter().map(|line| command(line)).collect()
 }
 
-/// Runs the import. Returns a summary.
-pub(crate) fn run(cluster: &mut Cluster, import: Import) -> Checked<String> {
+/// Runs the import, and adds what its fault does to the product to `damages`. Returns a summary.
+pub(crate) fn run(
+    cluster: &mut Cluster,
+    import: Import,
+    damages: &mut Vec<Damage>,
+) -> Checked<String> {
     let Import { release, fault, choices } = import;
     let (policy, memory, persistence) = ("allkeys-random", Memory::Roomy, Persistence::None);
     let (password, config_renamed, short_repl_timeout, small_replica_buffers) = Default::default();
@@ -88,7 +93,7 @@ pub(crate) fn run(cluster: &mut Cluster, import: Import) -> Checked<String> {
         });
         let has_position = || std::fs::read_to_string(&state).is_ok_and(|it| it.contains("offset"));
         wait(&mut process, has_position);
-        strike(cluster, fault, &mut master, &replica);
+        damages.extend(strike(cluster, fault, &mut master, &replica));
         if matches!(
             fault,
             ImportFault::SourceDies | ImportFault::SourceHandsOver | ImportFault::SourceSplits
@@ -130,16 +135,20 @@ fn wait(process: &mut Process, condition: impl Fn() -> bool) {
     }
 }
 
-fn strike(cluster: &mut Cluster, fault: ImportFault, master: &mut Server, replica: &Server) {
-    let status = cluster.status().ok();
-    let owner = status.as_ref().map(|status| status.master(status.slots[0].gid).to_owned());
+fn strike(
+    cluster: &mut Cluster,
+    fault: ImportFault,
+    master: &mut Server,
+    replica: &Server,
+) -> Vec<Damage> {
+    let (status, mut damages) = (cluster.status().ok(), Vec::new());
     let stall = |server: &Server| {
         server.freeze();
         sleep(STALL);
         server.thaw();
     };
     let promote = || replica.call(&["REPLICAOF", "NO", "ONE"]);
-    let done = match (fault, owner) {
+    let done = match (fault, &status) {
         (ImportFault::SourceHandsOver, _) => master.call(&["FAILOVER"]).map(drop),
         (ImportFault::SourceSplits, _) => promote().map(drop),
         (ImportFault::SourceDies, _) => {
@@ -154,20 +163,21 @@ fn strike(cluster: &mut Cluster, fault: ImportFault, master: &mut Server, replic
             stall(master);
             Ok(())
         }
-        (ImportFault::TargetStalls, Some(owner)) => {
-            stall(cluster.server(&owner));
+        (ImportFault::TargetStalls, Some(status)) => {
+            stall(cluster.server(status.master(status.slots[0].gid)));
             Ok(())
         }
-        (ImportFault::TargetDies, Some(owner)) => {
-            let server = cluster.server_mut(&owner);
-            server.note_evictions();
-            server.kill();
-            server.start();
-            Ok(())
+        (ImportFault::TargetDies, Some(status)) => {
+            let (gid, rng) = (status.slots[0].gid, &mut Rng::with_seed(0));
+            Strike { cluster, status, gid, is_alone: true, rng }
+                .run(Fault::Restart(Victim::Master, Disk::Kept))
+                .map(|caused| damages = caused)
+                .map_err(|broken| broken.to_string())
         }
         (_, None) => Err("the status is unknown".to_owned()),
     };
     say(&format!("{fault:?}: {done:?}"));
+    damages
 }
 
 /// Reads every key from the source and from the product. Each may lack as many keys as it has

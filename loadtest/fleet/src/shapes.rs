@@ -1,5 +1,6 @@
 //! Changes of the product's shape: `scale`, `apply`, and a spare that replaces a replica.
 
+use crate::clients::Clients;
 use crate::cluster::{Cluster, say};
 use crate::distance;
 use crate::operator::{HESITATION, POLL_INTERVAL, allow_evictions, follows, sync_left_alone};
@@ -76,8 +77,16 @@ pub(crate) fn begin(
 
 impl Declared {
     /// Waits until the product has this shape. Then the servers that have left it are stopped.
-    pub(crate) fn converge(self, cluster: &mut Cluster) -> Checked {
-        wait(cluster, |status| self.difference(cluster, status))?;
+    pub(crate) fn converge(self, cluster: &mut Cluster, clients: &Clients) -> Checked {
+        wait(cluster, |status| {
+            // A master on a narrow link cannot send its writes to all who follow it. The move then
+            // asks for less load.
+            let asks = status.slots.iter().any(|it| it.failure.contains("when its load is lower"));
+            if asks && cluster.setup.replica_megabits.is_some() {
+                clients.pause();
+            }
+            self.difference(cluster, status)
+        })?;
         if let Some(dead) = &self.dead {
             cluster.must("config set replace_after=0")?;
             cluster.server_mut(dead).start();
