@@ -258,7 +258,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Some(sweep) => sweep,
             None => Sweep::begin(aim, moments, &mut link).await?,
         };
-        let (mut pace, mut rules) = (SweepPace::new(plan.slots > 0), plan.rules.clone());
+        let round_trip = self.timeouts.map(|it| it.contact(&plan.source.address).round_trip());
+        let mut pace = SweepPace::new(plan.slots > 0, round_trip.unwrap_or_default());
+        let mut rules = plan.rules.clone();
         let mut checked = self.net.now();
         loop {
             if self.net.now().saturating_sub(checked) >= RECHECK_EVERY {

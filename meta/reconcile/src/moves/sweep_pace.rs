@@ -11,6 +11,9 @@ const COUNT_MAX: usize = 1024;
 /// costs, which delays no client.
 const WORK_MAX: Duration = Duration::from_micros(600);
 
+/// Round trips vary by this part of their length, which a step's time cannot tell from work.
+const JITTER_PARTS: u32 = 20;
+
 /// The shortest possible rest. Shorter ones add up.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
@@ -27,11 +30,16 @@ pub(super) struct SweepPace {
     rested: Duration,
     /// A server without slots has no clients, and so needs no rest.
     has_clients: bool,
+    /// The round trip to a distant server, in which that rests anyway. Zero for a near one.
+    distance: Duration,
 }
 
 impl SweepPace {
-    pub(super) fn new(has_clients: bool) -> Self {
-        Self { count: COUNT_MIN, fastest: Duration::MAX, rested: Duration::ZERO, has_clients }
+    pub(super) fn new(has_clients: bool, round_trip: Duration) -> Self {
+        let is_distant = round_trip / JITTER_PARTS > WORK_MAX;
+        let distance = if is_distant { round_trip } else { Duration::ZERO };
+        let (fastest, rested) = (Duration::MAX, Duration::ZERO);
+        Self { count: COUNT_MIN, fastest, rested, has_clients, distance }
     }
 
     /// Records when a step was sent and answered. Returns the pause before the next one, if any.
@@ -43,14 +51,17 @@ impl SweepPace {
     ) -> Option<Duration> {
         let took = answered.saturating_sub(sent);
         self.fastest = self.fastest.min(took);
+        let distance = self.distance.min(self.fastest);
         let count = match took - self.fastest {
             _ if !least.is_zero() => COUNT_MIN,
             _ if !self.has_clients => COUNT_MAX,
-            work if work > WORK_MAX => self.count / 2,
+            work if work > WORK_MAX.max(distance / JITTER_PARTS) => self.count / 2,
+            _ if !distance.is_zero() => self.count * 2,
             _ => self.count + self.count / 32,
         };
         self.count = count.clamp(COUNT_MIN, COUNT_MAX);
-        let rest = if self.has_clients { took.max(least) } else { least };
+        let rest =
+            if self.has_clients { took.saturating_sub(2 * distance).max(least) } else { least };
         self.rested = self.rested.max(sent.saturating_sub(CREDIT_MAX)) + took + rest;
         Some(self.rested.saturating_sub(answered)).filter(|pause| *pause >= PAUSE_MIN)
     }
@@ -63,7 +74,8 @@ mod tests {
     /// Sweeps a server that needs `bucket_ns` per bucket. Returns the largest step of the second
     /// half, and the percentage of the time that the steps took.
     fn sweep(round_trip_us: u64, bucket_ns: u64, least: Duration) -> (usize, u128) {
-        let (mut pace, mut now, mut busy) = (SweepPace::new(true), CREDIT_MAX, Duration::ZERO);
+        let mut pace = SweepPace::new(true, Duration::from_micros(round_trip_us));
+        let (mut now, mut busy) = (CREDIT_MAX, Duration::ZERO);
         let counts = (0..2000).map(|_| {
             let count = pace.count;
             let took = Duration::from_nanos(round_trip_us * 1000 + bucket_ns * count as u64);
@@ -91,8 +103,22 @@ mod tests {
     }
 
     #[test]
+    fn a_distant_server_soon_gets_large_steps_although_round_trips_vary() {
+        let (mut pace, mut now) = (SweepPace::new(true, Duration::from_millis(200)), CREDIT_MAX);
+        for ms in [200, 204, 201, 207, 203] {
+            let answered = now + Duration::from_millis(ms);
+            assert_eq!(pace.after((now, answered), Duration::ZERO), None);
+            now = answered;
+        }
+        assert_eq!(pace.count, COUNT_MAX);
+        let pause = pace.after((now, now + Duration::from_millis(500)), Duration::ZERO);
+        let rest = Duration::from_millis(100) - CREDIT_MAX;
+        assert_eq!((pace.count, pause), (COUNT_MAX / 2, Some(rest)));
+    }
+
+    #[test]
     fn a_server_without_clients_gets_large_steps_and_no_rest() {
-        let mut pace = SweepPace::new(false);
+        let mut pace = SweepPace::new(false, Duration::ZERO);
         let pause = pace.after((Duration::ZERO, Duration::from_millis(9)), Duration::ZERO);
         assert_eq!((pause, pace.count), (None, COUNT_MAX));
     }
