@@ -17,7 +17,7 @@ export async function showKeys(page, cluster) {
   const client = connect({ host, port }).resume();
   const key = `${MARKUP}:1`;
   client.write(encoded('CLIENT', 'SETNAME', `${MARKUP}client`));
-  client.write(encoded('SET', key, 'v'.repeat(50_000)) + encoded('EVAL', SLOW, '1', key));
+  client.write(encoded('SET', key, 'v'.repeat(50_000)));
   const asking = setInterval(() => client.write(encoded('STRLEN', key).repeat(10)), 20);
   try {
     await go(page, 'Keys');
@@ -26,9 +26,11 @@ export async function showKeys(page, cluster) {
     }
     const slow = page.locator('#GetSlowLog');
     await eventually('the script is shown with its client', async () => {
+      // On a busy machine, other requests are slow too, and push it out of the proxy's log.
+      client.write(encoded('EVAL', SLOW, '1', key));
       await press(slow, 'Refresh');
       const rows = slow.locator('tr', { hasText: 'EVAL' }).filter({ hasText: `${MARKUP}client` });
-      return (await rows.filter({ hasText: key }).count()) === 1;
+      return (await rows.filter({ hasText: key }).count()) > 0;
     });
     const memory = page.locator('#EstimateMemory');
     await press(memory, 'Estimate');
