@@ -176,7 +176,9 @@ impl Cluster {
              migration_snapshot={migration_snapshot} migration_durability={migration_durability}"
         );
         if self.setup.gentle_moves {
-            settings += " migration_async_numkeys=64 migration_interval=50ms";
+            // A step takes about five round trips. At any distance, a move must outrun the writers.
+            let keys = 64 * (1 + distance::delay(&self.setup).as_millis() * 10 / 50);
+            settings += &format!(" migration_async_numkeys={keys} migration_interval=50ms");
         }
         self.must(&settings)?;
         // Faults last for about as long. Older releases lack the setting.
