@@ -19,6 +19,8 @@ pub(super) struct Keys {
     pub(super) expired: Option<BTreeSet<Named>>,
     /// Measured keys of one database, to be read next.
     pub(super) measured: VecDeque<Measured>,
+    /// How often a written key has been taken to be measured.
+    pub(super) taken_again: u64,
     /// The last batch to be measured consisted only of keys found by the scan.
     walked: bool,
 }
@@ -66,6 +68,7 @@ impl Keys {
             page.database = database;
             page.keys.push(key);
         }
+        self.taken_again += again as u64;
         (page, again)
     }
 

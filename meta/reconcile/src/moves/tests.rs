@@ -113,10 +113,17 @@ async fn with_large_copy(
     let fill = "for i = 1, 5000 do redis.call('HSET', 'large', 'field ' .. i, i) end";
     assert!(from.client().call(&["EVAL", fill, "0"]).error().is_none());
     assert_eq!(from.client().run("PEXPIRE large 100000"), Value::Integer(1));
-    let state = with_large_key(from, to);
-    let parts = Parts::new(&state);
+    with_copy(&with_large_key(from, to), rest).await;
+}
+
+/// Copies the moving slots of group 1, and then runs `rest` before the handover.
+async fn with_copy(
+    state: &pb::State,
+    rest: impl AsyncFnOnce(&mut Copying<'_, '_, Still, RedisServers, Dialer>),
+) {
+    let parts = Parts::new(state);
     let (mover, moment) = (parts.mover(), parts.exclusion.moment());
-    let plan: &Plan = &Plan::all(&state)[&1];
+    let plan: &Plan = &Plan::all(state)[&1];
     let destinations = Destinations::of_slots(plan, &plan.moves);
     let mut copying =
         Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
@@ -135,39 +142,57 @@ async fn a_handover_does_not_chase_evictions_and_the_next_attempt_copies_them() 
     let (mut state, relay) =
         (with_large_key(&from, &to), Relay::distant(&to.address(), Duration::from_millis(30)));
     state.groups.get_mut(&2).expect("it is there").servers[0].address = relay.address();
-    let parts = Parts::new(&state);
-    let (mover, moment) = (parts.mover(), parts.exclusion.moment());
-    let plan: &Plan = &Plan::all(&state)[&1];
-    let destinations = Destinations::of_slots(plan, &plan.moves);
-    let mut copying =
-        Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
-    copying.catch_up().await.expect("it is copied");
+    with_copy(&state, async |copying| {
+        // In the replication stream, an eviction or an expiry is a DEL or an HDEL.
+        let (mut client, (running, stopped)) = (from.client(), std::sync::mpsc::channel::<()>());
+        // These take several steps, during which more follow.
+        let delete = "for i = 1, 3000 do redis.call('DEL', '{large}' .. i) end";
+        assert!(client.call(&["EVAL", delete, "0"]).error().is_none());
+        let evictions = std::thread::spawn(move || {
+            let runs = |_: &u32| {
+                stopped.recv_timeout(Duration::from_millis(2)) == Err(RecvTimeoutError::Timeout)
+            };
+            for number in (3001..=10000).take_while(runs) {
+                client.run(&format!("DEL {{large}}{number}"));
+                client.run(&format!("HDEL large {number}"));
+            }
+        });
+        copying.finish(copying.mover.net.now()).await.expect("clients write nothing");
+        drop(running);
+        evictions.join().expect("it does not panic");
+        let keys = |server: &Redis| server.client().run("KEYS {large}*").items().len();
+        assert!(keys(&from) > 0, "it has waited for the last eviction");
+        assert_eq!(to.client().run("EXISTS {large}1"), Value::Integer(0));
 
-    // In the replication stream, an eviction or an expiry is a DEL or an HDEL.
-    let (mut client, (running, stopped)) = (from.client(), std::sync::mpsc::channel::<()>());
-    // These take several steps, during which more follow.
-    let delete = "for i = 1, 3000 do redis.call('DEL', '{large}' .. i) end";
-    assert!(client.call(&["EVAL", delete, "0"]).error().is_none());
-    let evictions = std::thread::spawn(move || {
-        let runs = |_: &u32| {
-            stopped.recv_timeout(Duration::from_millis(2)) == Err(RecvTimeoutError::Timeout)
-        };
-        for number in (3001..=10000).take_while(runs) {
-            client.run(&format!("DEL {{large}}{number}"));
-            client.run(&format!("HDEL large {number}"));
+        copying.catch_up().await.expect("it is copied");
+        copying.finish(copying.mover.net.now()).await.expect("nothing is written");
+        assert_eq!(keys(&to), keys(&from));
+        assert_eq!(to.client().run("HLEN large"), from.client().run("HLEN large"));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn keys_that_must_be_copied_again_count_as_left() {
+    let (from, to) = (Redis::start(), Redis::start());
+    let write = |value| {
+        let script = "for i = 1, 100 do redis.call('SET', '{large}' .. i, ARGV[1]) end";
+        assert!(from.client().call(&["EVAL", script, "0", value]).error().is_none());
+    };
+    write("old");
+    with_copy(&with_large_key(&from, &to), async |copying| {
+        write("new");
+        let mut left = Vec::new();
+        while to.client().run("MGET {large}1 {large}99").items()
+            != [0; 2].map(|_| Value::bulk("new"))
+        {
+            copying.step().await.expect("the servers answer");
+            let shown = &copying.mover.board.show(copying.mover.net.now()).sources[0];
+            left.push(shown.keys_total - shown.keys_moved);
         }
-    });
-    copying.finish(mover.net.now()).await.expect("clients write nothing");
-    drop(running);
-    evictions.join().expect("it does not panic");
-    let keys = |server: &Redis| server.client().run("KEYS {large}*").items().len();
-    assert!(keys(&from) > 0, "it has waited for the last eviction");
-    assert_eq!(to.client().run("EXISTS {large}1"), Value::Integer(0));
-
-    copying.catch_up().await.expect("it is copied");
-    copying.finish(mover.net.now()).await.expect("nothing is written");
-    assert_eq!(keys(&to), keys(&from));
-    assert_eq!(to.client().run("HLEN large"), from.client().run("HLEN large"));
+        assert_eq!((left.iter().max(), left.last()), (Some(&100), Some(&0)), "{left:?}");
+    })
+    .await;
 }
 
 #[tokio::test]

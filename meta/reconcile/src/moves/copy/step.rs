@@ -121,7 +121,6 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             let before = self.keys.found.len();
             self.keys.found.extend(keys.map(|key| (database, key)));
             self.found += (self.keys.found.len() - before) as u64;
-            self.mover.board.estimate(self.plan.source.group, self.walk.estimate(self.found));
         }
         self.begin_large(large).await?;
         let now = self.mover.net.now();
@@ -133,6 +132,10 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         if wanted.iter().any(|key| key.size > self.rules.big_bytes) {
             self.stall = step.took;
         }
+        // Each copy of a written key counts as moved, so it must count in the total too.
+        let again = self.keys.taken_again + self.keys.written.len() as u64;
+        let total = self.walk.estimate(self.found).saturating_add(again);
+        self.mover.board.estimate(self.plan.source.group, total);
         self.mover.board.step(self.plan.source.group, now, step, wanted.len());
         Ok(())
     }
@@ -180,7 +183,6 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         self.keys.written.extend(part.written);
         self.found += part.moving;
         self.walk.pass(part.passed);
-        self.mover.board.estimate(self.plan.source.group, self.walk.estimate(self.found));
         if part.is_last {
             self.snapshot = None;
         }
