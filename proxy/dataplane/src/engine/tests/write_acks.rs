@@ -4,7 +4,7 @@ use super::*;
 use crate::topology::WriteAcks;
 
 const SET: &str = "*3 $3 SET $1 k $1 v ";
-const ASKED: &str = "*2 $4 INCR $14 __codis_acks__ *3 $4 WAIT $1 1 $2 50 ";
+const ASKED: &str = "*2 $4 INCR $14 __codis_acks__ *3 $4 WAIT $1 1 $3 400 ";
 
 /// A master whose writes must be confirmed by one replica.
 fn rig() -> Rig {
@@ -131,6 +131,12 @@ fn a_distant_master_gets_the_longest_round_at_once() {
     rig.writes(shared);
     let waiter = rig.waiter();
     assert_eq!(rig.words(waiter), ASKED);
+    rig.says(waiter, "+OK\r\n:1\r\n");
+    rig.turn();
+    // The first round of a client's WAIT is short.
+    rig.asks("*3 $4 WAIT $1 1 $1 0 ");
+    rig.turn();
+    assert_eq!(rig.words(waiter), ASKED.replace("$3 400", "$2 50"));
     rig.engine.set_now(250_000);
     rig.says(waiter, "+OK\r\n:0\r\n");
     rig.turn();
@@ -145,7 +151,7 @@ fn a_write_that_replicas_do_not_confirm_in_time_is_an_error_that_says_where_it_i
     let waiter = rig.waiter();
     // The replica may only be slow, so it gets more time for the same marker.
     for (now_us, asked, answer) in
-        [(50_000, ASKED, "+OK\r\n:0\r\n"), (900_000, "*3 $4 WAIT $1 1 $3 100 ", ":0\r\n")]
+        [(400_000, ASKED, "+OK\r\n:0\r\n"), (900_000, "*3 $4 WAIT $1 1 $3 400 ", ":0\r\n")]
     {
         assert_eq!(rig.words(waiter), asked);
         rig.engine.set_now(now_us);
@@ -153,7 +159,7 @@ fn a_write_that_replicas_do_not_confirm_in_time_is_an_error_that_says_where_it_i
         rig.turn();
         assert_eq!(rig.replies(), "");
     }
-    rig.sent(waiter);
+    assert_eq!(rig.words(waiter), "*3 $4 WAIT $1 1 $3 100 ");
     rig.engine.set_now(1_000_001);
     rig.says(waiter, ":0\r\n");
     rig.turn();
@@ -377,7 +383,7 @@ fn a_master_without_role_lists_its_replicas_in_info() {
     let (mut rig, waiter) = with_own_replica();
     rig.says(waiter, ":5\r\n:1\r\n-ERR unknown command 'ROLE'\r\n");
     rig.turn();
-    assert_eq!(rig.words(waiter), "*3 $4 WAIT $1 1 $2 50 *2 $4 INFO $11 replication ");
+    assert_eq!(rig.words(waiter), "*3 $4 WAIT $1 1 $3 400 *2 $4 INFO $11 replication ");
     rig.engine.set_now(1_000_001);
     let info = bulk("role:master\r\nslave0:ip=x,port=1,state=online,offset=9,lag=0\r\n");
     rig.says(waiter, &format!(":1\r\n{info}"));

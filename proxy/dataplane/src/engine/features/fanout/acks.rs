@@ -360,7 +360,11 @@ impl FanOuts {
         let replicas = more.unwrap_or(least);
         let left_ms = |due_us: u64| due_us.saturating_sub(now_us).div_ceil(1000);
         let left = alike().filter_map(|waiting| waiting.due_us.map(left_ms)).min();
-        let round_ms = ROUND_MS << line.doubled;
+        // Writes alone delay nobody with a long round. Short ones would use up their timeout if the
+        // replicas are distant.
+        let is_for_writes =
+            line.waiting.iter().all(|it| it.who == Who::Writes) && replicas <= online;
+        let round_ms = ROUND_MS << if is_for_writes { DOUBLED_MAX } else { line.doubled };
         // Short timeouts of others must not keep the replicas from ever answering a longer one.
         let has_time = |it: &&Waiting| it.due_us.is_none_or(|due_us| left_ms(due_us) >= round_ms);
         let is_owed = alike().filter(has_time).any(|it| it.round <= last && wants(it) <= online);
