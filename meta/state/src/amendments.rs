@@ -20,13 +20,12 @@ use crate::operations::{Kind, Phase, Wanted};
 use crate::refusal::Refusal;
 use crate::{goal, placement, placement_rules, server_address, settings, slots, version};
 
-/// Refuses a step of a goal that has ended or changed. Returns whether the command is such a step.
+/// Refuses a step that was chosen under another goal. Returns whether the command is a step.
 pub(super) fn check_step(data: &pb::State, command: &pb::Command) -> Result<bool, Refusal> {
     let Some(step) = command.goal_step.filter(|_| data.version >= version::V6) else {
         return Ok(false);
     };
-    let is_current = goal::running(data).is_some_and(|goal| goal::step(goal) == step);
-    Refusal::unless(is_current, Code::EpochConflict, || {
+    Refusal::unless(step == goal::current_step(data), Code::EpochConflict, || {
         "the plan has changed since this step was chosen: choose it again".into()
     })?;
     Ok(true)

@@ -16,10 +16,11 @@ pub fn running(data: &pb::State) -> Option<&pb::Goal> {
     data.goal.as_ref().filter(|goal| goal.phase() == Phase::Running)
 }
 
-/// What the leader's steps towards a goal carry.
+/// What the steps carry that the leader derives from this state. The number is 0 if no goal runs.
 #[must_use]
-pub const fn step(goal: &pb::Goal) -> pb::GoalStep {
-    pb::GoalStep { number: goal.number, amendments: goal.amendments }
+pub fn current_step(data: &pb::State) -> pb::GoalStep {
+    let step = |goal: &pb::Goal| pb::GoalStep { number: goal.number, amendments: goal.amendments };
+    running(data).map(step).unwrap_or_default()
 }
 
 /// The number that the next goal gets.

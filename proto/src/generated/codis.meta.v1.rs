@@ -1877,7 +1877,7 @@ pub struct Command {
     /// The highest cluster version that the proposing member supports; 0 before version 3.
     #[prost(uint32, tag = "7")]
     pub proposer_version: u32,
-    /// Set if the leader makes the change for the running goal. Since cluster version 6.
+    /// Set if the leader makes the change for the goal or the pool. Since cluster version 6.
     #[prost(message, optional, tag = "8")]
     pub goal_step: ::core::option::Option<GoalStep>,
     #[prost(
@@ -2053,9 +2053,10 @@ pub struct MaintenanceEnd {
     #[prost(uint64, tag = "2")]
     pub until_unix_ms: u64,
 }
-/// The goal from which a step was derived. The step is refused if that has ended or changed.
+/// The goal that ran when a step was chosen. The step is refused if that is no longer so.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GoalStep {
+    /// 0 for none.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     #[prost(uint64, tag = "2")]

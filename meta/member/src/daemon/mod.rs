@@ -120,7 +120,7 @@ pub async fn run_plan(
     let trust = plan.standby.trust.clone().or_else(|| plan.tls.as_ref().map(Tls::client));
     let standby = StandbyAccess { trust, listen: Some(address.ip()), ..plan.standby.clone() };
     services.begin(Parts { node: node.clone(), peers: others, servers, access, standby, about });
-    beside.spawn(node.clone().drive(crate::server::shape::Reshape::new(services.clone())));
+    beside.spawn(node.clone().drive(crate::server::Reshape::new(services.clone())));
     if let Some(coordinator) = plan.coordinator.clone() {
         beside
             .spawn(node.clone().drive(crate::compat::Publish::new(services.clone(), coordinator)));

@@ -52,7 +52,7 @@ mod member_service;
 mod recovery;
 mod requests_seen;
 pub(crate) mod serving;
-pub(crate) mod shape;
+mod shape;
 mod standby;
 mod survival;
 mod tls;
@@ -82,6 +82,7 @@ pub use backups::ServerAccess;
 pub use discovery::dns;
 pub use http::access::REMOTE_HEADER;
 pub use serving::{About, Parts, Services};
+pub use shape::Reshape;
 pub use standby::StandbyAccess;
 pub use tls::{Tls, TlsError};
 

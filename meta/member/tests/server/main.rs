@@ -13,4 +13,5 @@ mod page;
 mod pages;
 mod placement;
 mod port;
+mod shape;
 mod streams;

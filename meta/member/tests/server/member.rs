@@ -24,6 +24,7 @@ use codis_reconcile::{
 };
 use codis_state::State;
 use codis_testbed::{PATIENCE, free_port};
+use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use pb::command::Change;
 use tempfile::TempDir;
@@ -62,11 +63,16 @@ pub(crate) struct FakeServers {
     pub(crate) sentinels: Mutex<Arc<BTreeMap<String, api::Sentinel>>>,
     /// The replies of the sentinels, by address. Other sentinels do not respond.
     pub(crate) sentinels_seen: Mutex<BTreeMap<String, SentinelSeen>>,
+    /// The servers of the pool that answer.
+    pub(crate) pool: Mutex<BTreeMap<String, Observation>>,
+    /// What happens during the next check or reset of a server.
+    pub(crate) meanwhile: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 
 #[tonic::async_trait]
 impl Operations for FakeServers {
     async fn check_new_server(&self, _gid: u32, _addr: &str) -> OperationResult<Fit> {
+        self.take_time().await;
         match self.refusal.lock().clone() {
             Some(why) => Err(Reason::quote(why).into()),
             None => {
@@ -164,7 +170,7 @@ impl Operations for FakeServers {
     }
 
     async fn poll(&self, addr: &str) -> OperationResult<Observation> {
-        Err(silent(addr))
+        self.pool.lock().get(addr).cloned().ok_or_else(|| silent(addr))
     }
 
     async fn databases(&self, _addr: &str) -> Option<u32> {
@@ -176,7 +182,8 @@ impl Operations for FakeServers {
     }
 
     async fn reset(&self, addr: &str, _run_id: &str, _how: Reset) -> OperationResult<()> {
-        Err(silent(addr))
+        self.take_time().await;
+        self.poll(addr).await.map(drop)
     }
 
     async fn answer(
@@ -259,6 +266,11 @@ fn silent(addr: &str) -> OperationError {
 }
 
 impl FakeServers {
+    async fn take_time(&self) {
+        let meanwhile = self.meanwhile.lock().take();
+        OptionFuture::from(meanwhile).await;
+    }
+
     /// Sets the facts that the leader has about a server.
     pub(crate) fn show(&self, address: &str, facts: api::ServerFacts) {
         let mut shown = self.facts.lock();

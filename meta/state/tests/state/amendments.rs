@@ -43,7 +43,7 @@ fn later_settings_rules_and_promotions_are_taken_into_the_goal() {
 fn a_step_amends_nothing_and_is_refused_if_it_was_chosen_before_an_amendment() {
     let settings = [("write_acks".into(), "1".into())].into();
     let mut cluster = planning(pb::Goal { settings, ..Default::default() });
-    let goal_step = Some(codis_state::goal::step(&stored(&cluster)));
+    let goal_step = Some(codis_state::goal::current_step(cluster.state.data()));
     let step = pb::Command { goal_step, ..cluster.command(set(&[("write_acks", "1")])) };
     assert!(matches!(cluster.apply(&step).result, Some(Answer::Accepted(_))));
     assert_eq!(stored(&cluster).amendments, 0);

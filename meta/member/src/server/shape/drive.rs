@@ -57,13 +57,15 @@ struct Memory {
 }
 
 /// Takes the steps of the goal and of the pool.
-pub(crate) struct Reshape {
+pub struct Reshape {
     services: Services,
     memory: Memory,
 }
 
 impl Reshape {
-    pub(crate) fn new(services: Services) -> Self {
+    /// The job of the member with these services.
+    #[must_use]
+    pub fn new(services: Services) -> Self {
         Self { services, memory: Memory::default() }
     }
 }
@@ -158,8 +160,8 @@ async fn pass(
     let backs_off =
         |step: &Step| memory.tried.iter().any(|(it, at, _)| it == step && now - *at < BACKOFF);
     due.retain(|step| !backs_off(step));
-    let call =
-        api::Call { expect_epoch: data.epoch, goal_step: goal.map(goal::step), ..own_call() };
+    let goal_step = Some(goal::current_step(data));
+    let call = api::Call { expect_epoch: data.epoch, goal_step, ..own_call() };
     for (step, result) in run(services, serving, call, due).await {
         memory.tried.retain(|(known, ..)| *known != step);
         if let Err(why) = &result {
@@ -221,12 +223,9 @@ async fn run(
     let mut results = Vec::new();
     for step in changes {
         let result = match &step {
-            Step::Change(change) => match make(serving, change.clone(), &call).await {
-                // The next pass decides again.
-                Err(ChangeError::Refused(it)) if it.code == pb::RefusalCode::EpochConflict => break,
-                made => made
-                    .map(|made| call.expect_epoch = made.epoch)
-                    .map_err(|error| error.to_string()),
+            Step::Change(change) => match make(serving, change.clone(), &call).await.transpose() {
+                Some(made) => made.map(|made| call.expect_epoch = made.epoch),
+                None => break,
             },
             step => take(services, serving, step, call.goal_step).await,
         };
@@ -242,12 +241,16 @@ fn own_call() -> api::Call {
     api::Call { operator: OPERATOR.to_owned(), ..api::Call::default() }
 }
 
+/// `None` if the topology or the goal is no longer that of `call`. The next pass decides again.
 async fn make(
     serving: &Serving,
     change: Change,
     call: &api::Call,
-) -> Result<pb::Outcome, ChangeError> {
-    serving.node.submit(None, command(call, change), Instant::now() + STEP_MAX).await
+) -> Result<Option<pb::Outcome>, String> {
+    match serving.node.submit(None, command(call, change), Instant::now() + STEP_MAX).await {
+        Err(ChangeError::Refused(it)) if it.code == pb::RefusalCode::EpochConflict => Ok(None),
+        made => made.map(Some).map_err(|error| error.to_string()),
+    }
 }
 
 /// Takes a step. Those that operators can take too go through their calls, with all checks.
@@ -257,24 +260,25 @@ async fn take(
     step: &Step,
     goal_step: Option<pb::GoalStep>,
 ) -> Result<(), String> {
-    let call = Some(api::Call { goal_step, ..own_call() });
+    let own = api::Call { goal_step, ..own_call() };
+    let call = Some(own.clone());
     let called = match step.clone() {
-        Step::Change(change) => return record(serving, change).await,
-        Step::Join(join) => return self::join(serving, join).await,
+        Step::Change(change) => return make(serving, change, &own).await.map(drop),
+        Step::Join(join) => return self::join(serving, join, &own).await,
         Step::Fence(address) => return Ok(serving.servers.prepare_master(&address).await?),
         Step::Answer { address, run_id, answer, is_expendable } => {
             return Ok(serving.servers.answer(&address, &run_id, answer, is_expendable).await?);
         }
         Step::Reset { address, run_id, how } => {
             if let Err(why) = serving.servers.reset(&address, &run_id, how).await {
-                return after_failed_reset(serving, address, how, why.to_string()).await;
+                return after_failed_reset(serving, address, how, why.to_string(), &own).await;
             }
             let done = match how {
                 Reset::Clean => return Ok(()),
                 Reset::Empty => Change::SpareEmptied(pb::SpareEmptied { address, run_id }),
                 Reset::Free => Change::SpareRemove(pb::SpareRemove { address, at_once: true }),
             };
-            return record(serving, done).await;
+            return make(serving, done, &own).await.map(drop);
         }
         Step::Assign(range) => {
             services.assign_slots(Request::new(api::AssignSlotsRequest { call, ..range })).await
@@ -297,6 +301,7 @@ async fn after_failed_reset(
     address: String,
     how: Reset,
     why: String,
+    call: &api::Call,
 ) -> Result<(), String> {
     let own = address.clone();
     let leaves = move |state: &State| state.data().spares.get(&own).is_some_and(|it| it.leaves);
@@ -304,15 +309,12 @@ async fn after_failed_reset(
         return Err(why);
     }
     tracing::warn!("{address} leaves the product with its keys: {why}");
-    record(serving, Change::SpareRemove(pb::SpareRemove { address, at_once: false })).await
-}
-
-async fn record(serving: &Serving, change: Change) -> Result<(), String> {
-    make(serving, change, &own_call()).await.map(drop).map_err(|error| error.to_string())
+    let remove = pb::SpareRemove { address, at_once: false };
+    make(serving, Change::SpareRemove(remove), call).await.map(drop)
 }
 
 /// Puts a spare into a group, if it passes the checks of `group add` and is still as it was seen.
-async fn join(serving: &Serving, join: pb::SpareUse) -> Result<(), String> {
+async fn join(serving: &Serving, join: pb::SpareUse, call: &api::Call) -> Result<(), String> {
     let (address, group) = (join.address.clone(), join.group);
     let checked = serving.servers.check_new_server(group, &address).await;
     checked.map_err(|why| format!("{address} cannot join group {group}: {why}"))?;
@@ -322,8 +324,8 @@ async fn join(serving: &Serving, join: pb::SpareUse) -> Result<(), String> {
         return Err(format!("{address} has changed while it was checked"));
     }
     let is_master = !join.syncs && seen.is_master();
-    record(serving, Change::SpareUse(join)).await?;
-    if is_master {
+    let has_joined = make(serving, Change::SpareUse(join), call).await?.is_some();
+    if has_joined && is_master {
         // The assignment of slots and the poll both try again.
         let _ = serving.servers.prepare_master(&address).await;
     }

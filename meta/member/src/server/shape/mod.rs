@@ -37,7 +37,7 @@ pub(super) mod zones;
 use codis_problems::Problem;
 use codis_proto::admin::v1 as api;
 
-pub(crate) use drive::Reshape;
+pub use drive::Reshape;
 
 /// What the leader's last pass has found.
 #[derive(Debug, Clone, Default)]
