@@ -22,8 +22,10 @@ pub(super) const PLAN_TIME: Duration = Duration::from_secs(300);
 /// How often the progress is checked, and servers that are starting.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// How often a confirmed plan is made again because the topology has changed meanwhile.
-const PLANS_MAX: usize = 5;
+/// While the topology keeps changing, plans are made for this long, and at least this many. Each
+/// step of a running goal can outdate one.
+const REPLAN_TIME: Duration = Duration::from_secs(30);
+const PLANS_MIN: usize = 5;
 
 /// How a plan is carried out.
 #[derive(Debug, Default, Args)]
@@ -233,6 +235,7 @@ impl Session {
         order: Order,
     ) -> Result<(), Failure> {
         let request = api::PlanShapeRequest { wipe: lists::joined(order.wipe), ..request };
+        let until = Instant::now() + REPLAN_TIME;
         for attempt in 1.. {
             let mut plan = self.plan_shape(&request).await?;
             // It may have the hashes of passwords, and is not printed.
@@ -280,9 +283,13 @@ impl Session {
                 .call(api::ChangeRequest::new(call, Change::GoalSet(change)), Api::change)
                 .await
             {
-                Err(error) if error.rule() == Some("EPOCH_CONFLICT") && attempt < PLANS_MAX => {
+                Err(error)
+                    if error.rule() == Some("EPOCH_CONFLICT")
+                        && (attempt < PLANS_MIN || Instant::now() < until) =>
+                {
                     self.output
                         .said("the topology has changed meanwhile, so the plan is made again");
+                    tokio::time::sleep(LOOK_EVERY).await;
                 }
                 Err(error) => return Err(error.into()),
                 Ok(changed) if order.detach => {
