@@ -16,6 +16,7 @@ mod steps;
 
 use std::time::Duration;
 
+use codis_client::Contact;
 use codis_proto::meta::v1 as pb;
 use codis_state::identity::twins;
 use futures_util::future::join_all;
@@ -70,16 +71,13 @@ pub(crate) async fn check_health<M, S: Masters>(
     let is_due = !master.run_id.is_empty() && is_time;
     let raise = is_due.then(|| (&*master.run_id, master.tick_min.max(master.last.tick + 1)));
     let check = context.servers.check_health(&master.address, raise);
+    let contact = context.servers.timeouts().contact(&master.address);
     let deadline = match master.unanswered {
         Some(_) => master.silent_since(&context.reports.of(&master.address), Instant::now()),
         None => master.answered,
     } + group.after;
     master.unanswered.get_or_insert_with(Instant::now);
-    // The call ends at the deadline, so that a master that hangs is judged without delay.
-    let check = match Instant::now() < deadline {
-        true => timeout_at(deadline, check).await.ok(),
-        false => Some(check.await),
-    };
+    let check = until_silent_at(deadline, &contact, check).await;
     let is_refused = matches!(check, Some(HealthCheck::Refused));
     master.refuses = is_refused.then(|| master.refuses.unwrap_or_else(Instant::now));
     master.outage.has_sign |= !matches!(check, Some(HealthCheck::Silent) | None);
@@ -118,6 +116,21 @@ pub(crate) async fn check_health<M, S: Masters>(
     let Some(tick) = tick else { return Health::Healthy };
     (master.last.tick, master.last.is_lower_bound, master.ticked) = (tick, false, master.answered);
     Health::Ticked
+}
+
+/// Ends a check at the deadline, so that a master that hangs is judged without delay. One that has
+/// answered since the check began may only be distant, and have other calls to answer first.
+async fn until_silent_at<T>(
+    deadline: Instant,
+    contact: &Contact,
+    check: impl Future<Output = T>,
+) -> Option<T> {
+    let (began, mut check) = (Instant::now(), Box::pin(check));
+    match timeout_at(deadline, &mut check).await {
+        Ok(result) => Some(result),
+        Err(_) if began >= deadline || contact.heard() > Some(began) => Some(check.await),
+        Err(_) => None,
+    }
 }
 
 /// Adds the fact that a rule has asked for.
@@ -185,4 +198,30 @@ async fn observe_within<M, S: Masters>(
     wait: Wait,
 ) -> Answer {
     context.servers.timeouts().within(address, wait, context.servers.observe(address)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::sleep;
+
+    /// Whether a check ends by itself, with a deadline after 2 s and a reply after each pause.
+    async fn ends(pauses_ms: &[u64]) -> bool {
+        let contact = Contact::default();
+        contact.note(Duration::ZERO);
+        let check = async {
+            for pause in pauses_ms.iter().map(|ms| Duration::from_millis(*ms)) {
+                sleep(pause).await;
+                contact.note(pause);
+            }
+        };
+        until_silent_at(Instant::now() + Duration::from_secs(2), &contact, check).await.is_some()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_check_of_a_silent_master_ends_at_the_deadline() {
+        assert!(ends(&[200; 15]).await);
+        assert!(ends(&[1900]).await);
+        assert!(!ends(&[2100]).await);
+    }
 }
