@@ -245,8 +245,30 @@ async fn a_slow_move_makes_no_snapshot_and_does_not_copy_a_hash_again_for_each_w
     meta.set("migration_interval", "0").await;
     at_rest(&meta).await;
     assert_eq!(to.client().run("HLEN hash"), Value::Integer(5001));
-    let stats = client.run("INFO commandstats").text();
-    let dumps = stats.split("cmdstat_dump:calls=").nth(1).and_then(|rest| rest.split(',').next());
-    let dumps: u32 = dumps.and_then(|calls| calls.parse().ok()).unwrap_or(0);
+    let dumps = calls(&from, "dump");
     assert!(dumps >= 20_000, "{dumps} keys were read one by one");
+}
+
+fn calls(server: &Redis, command: &str) -> u32 {
+    let stats = server.client().run("INFO commandstats").text();
+    let rest = stats.split(&format!("cmdstat_{command}:calls=")).nth(1);
+    rest.and_then(|rest| rest.split(',').next()?.parse().ok()).unwrap_or(0)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pieces_of_several_keys_share_a_round_trip() {
+    let (from, to) = (redis(), redis());
+    let hashes = "for key = 1, 64 do for i = 1, 50 do \
+                  redis.call('HSET', key, i, redis.sha1hex(key .. ':' .. i)) end end";
+    assert!(from.client().call(&["EVAL", hashes, "0"]).error().is_none());
+    let before = contents(&from);
+    let meta = meta_of(&[&from], &[&to]).await;
+    meta.set("migration_big_bytes", "1kb").await;
+    let _drive = meta.drive("");
+    queue(&meta, 0, 1023, 2).await;
+    at_rest(&meta).await;
+    assert_eq!(difference(&before, &contents(&to)), [""; 0]);
+    assert!(calls(&from, "hscan") >= 64, "the keys were not copied in pieces");
+    let round_trips = calls(&from, "exec");
+    assert!(round_trips <= 16, "{round_trips} round trips");
 }

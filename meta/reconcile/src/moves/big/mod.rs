@@ -61,6 +61,8 @@ pub(super) struct Means {
     pub(super) is_same_release: bool,
     /// The target cannot read the format of the source, and may lack its newer commands.
     pub(super) is_converted: bool,
+    /// The size of the key when its copy begins.
+    pub(super) size: u64,
     /// What the copy gets when it is complete.
     pub(super) usage: Option<Usage>,
 }
@@ -71,6 +73,7 @@ pub(super) struct Mirror {
     content: Content,
     /// Something has been written to the target.
     begun: bool,
+    size: u64,
     usage: Option<Usage>,
     /// A client has written to the key.
     is_written: bool,
@@ -94,7 +97,13 @@ impl Mirror {
             b"string" => Content::Text(Text::new(means.has_replicas)),
             _ => return None,
         };
-        Some(Mirror { content, begun: false, usage: means.usage, is_written: false })
+        let Means { size, usage, .. } = means;
+        Some(Mirror { content, begun: false, size, usage, is_written: false })
+    }
+
+    /// The size of the key when its copy began.
+    pub(super) fn size(&self) -> u64 {
+        self.size
     }
 
     /// Whether the target has any part of the key.

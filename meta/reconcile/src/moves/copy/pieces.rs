@@ -19,8 +19,13 @@ use super::lane::Lane;
 use super::{Copying, IDLE, STEP_MAX};
 use codis_client::{Net, Request, Value, request};
 
-/// The maximum number of pieces per step.
-const PIECES_MAX: usize = 16;
+/// The maximum number of round trips for pieces per step.
+const ROUNDS_MAX: usize = 16;
+
+/// Keys share a round trip while they are at most this large together. The source serves no client
+/// while it reads their pieces.
+const TOGETHER_BYTES_MAX: u64 = 4 * PIECE;
+const TOGETHER_KEYS_MAX: usize = 16;
 
 /// Larger keys do not get their usage, because that would block the target for too long.
 const USAGE_BYTES_MAX: u64 = 16 << 20;
@@ -29,7 +34,7 @@ const USAGE_BYTES_MAX: u64 = 16 << 20;
 /// copy all of it again...
 const BUSY_BYTES_MIN: u64 = 16 << 10;
 
-/// ...but only this many, because each may cost a round trip while clients wait.
+/// ...but only this many, because they may cost round trips while clients wait.
 const BUSY_KEYS_MAX: usize = 256;
 
 /// Runs requests, each preceded by its number of words, and returns their replies.
@@ -91,19 +96,20 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
 
     /// Copies pieces of large keys until the given moment, but at least one.
     pub(super) async fn copy_pieces(&mut self, until: Duration) -> Result<(), Trouble> {
-        for _ in 0..PIECES_MAX {
-            let after = self.large.range((Bound::Excluded(&self.last_large), Bound::Unbounded));
-            let mut next = after.chain(&self.large).filter(|(_, mirror)| !mirror.is_equal());
-            let Some((named, mirror)) = next.next() else { return Ok(()) };
-            self.last_large = named.clone();
+        for _ in 0..ROUNDS_MAX {
+            let keys = self.next_large();
+            let Some(last) = keys.last() else { return Ok(()) };
+            self.last_large = last.clone();
             let _inside = self.inside()?;
-            match mirror.is_missing_text() {
-                true => self.send_text(self.last_large.clone()).await?,
-                false => self.copy_piece(self.last_large.clone()).await?,
+            match self.large.get(last).is_some_and(Mirror::is_missing_text) {
+                true => self.send_text(last.clone()).await?,
+                false => self.copy_piece_of_each(last.0, &keys).await?,
             }
-            let is_there = self.large.get(&self.last_large).is_some_and(Mirror::has_arrived);
-            if is_there && self.arrived.insert(self.last_large.clone()) {
-                self.report(StepResult { keys: 1, ..StepResult::default() });
+            for named in keys {
+                let is_there = self.large.get(&named).is_some_and(Mirror::has_arrived);
+                if is_there && self.arrived.insert(named) {
+                    self.report(StepResult { keys: 1, ..StepResult::default() });
+                }
             }
             let pending: u64 = self.lanes.values().map(Lane::pending_bytes).sum();
             if self.mover.net.now() >= until || pending >= self.step_bytes() {
@@ -124,12 +130,37 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         self.keys.written.insert(named);
     }
 
-    /// Copies a piece of a large key.
-    async fn copy_piece(&mut self, named: Named) -> Result<(), Trouble> {
-        let Some(mirror) = self.large.get_mut(&named) else { return Ok(()) };
-        let mut questions = mirror.ask(&named.1);
+    /// The large keys whose turn it is: a string that is sent whole, or keys of one database.
+    fn next_large(&self) -> Vec<Named> {
+        let after = self.large.range((Bound::Excluded(&self.last_large), Bound::Unbounded));
+        let all = after.chain(self.large.range(..=&self.last_large));
+        let mut unequal = all.filter(|(_, mirror)| !mirror.is_equal());
+        let Some((first, mirror)) = unequal.next() else { return Vec::new() };
+        let (mut keys, mut size) = (vec![first.clone()], mirror.size());
+        if mirror.is_missing_text() {
+            return keys;
+        }
+        let size_max = self.step_bytes().clamp(PIECE, TOGETHER_BYTES_MAX);
+        for (named, mirror) in unequal.take(TOGETHER_KEYS_MAX - 1) {
+            size = size.saturating_add(mirror.size());
+            if size > size_max || named.0 != first.0 || mirror.is_missing_text() {
+                break;
+            }
+            keys.push(named.clone());
+        }
+        keys
+    }
+
+    /// Copies a piece of each of these large keys.
+    async fn copy_piece_of_each(&mut self, database: u32, keys: &[Named]) -> Result<(), Trouble> {
+        let (mut questions, mut counts) = (Vec::new(), Vec::new());
+        for named in keys {
+            let own = self.large.get_mut(named).map(|it| it.ask(&named.1)).unwrap_or_default();
+            counts.push(own.len());
+            questions.extend(own);
+        }
         questions.push(offset_question());
-        let mut answers = self.ask_at_once(named.0, questions).await?;
+        let mut answers = self.ask_at_once(database, questions).await?;
         let offset = answers.pop().as_ref().and_then(offset_in);
         let offset =
             offset.ok_or_else(|| self.source.refused("EXEC", "the reply is not one of Redis"))?;
@@ -143,7 +174,16 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 return Err(self.source.away(reason!(StreamStopped {})));
             }
         }
-        let Some(mirror) = self.large.get_mut(&named) else { return Ok(()) };
+        let mut answers = answers.into_iter();
+        for (named, count) in keys.iter().zip(counts) {
+            self.take_piece(named, offset, answers.by_ref().take(count).collect());
+        }
+        Ok(())
+    }
+
+    /// Turns what the source had of a large key at `offset` into writes.
+    fn take_piece(&mut self, named: &Named, offset: u64, answers: Vec<Value>) {
+        let Some(mirror) = self.large.get_mut(named) else { return };
         let begins = !mirror.is_begun();
         match mirror.answer(&named.1, offset, answers) {
             Some(writes) => {
@@ -151,14 +191,11 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 let words = writes.iter().flat_map(|write| write.iter().skip(2));
                 let bytes = words.map(|word| word.len() as u64).sum();
                 self.report(StepResult { bytes, ..StepResult::default() });
-                self.write(&named, writes, begins);
+                self.write(named, writes, begins);
             }
-            None => {
-                // The key has been replaced by another one.
-                self.start_over(named);
-            }
+            // The key has been replaced by another one.
+            None => self.start_over(named.clone()),
         }
-        Ok(())
     }
 
     /// Sends several requests to the source that run atomically.
@@ -319,6 +356,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 has_replicas: lane.place.has_replicas,
                 is_same_release: self.source.release == lane.link.release,
                 is_converted: lane.converter.is_needed(),
+                size: one.size,
                 usage: Usage::read(self.ranks, usage)
                     .filter(|_| is_ranked && one.size <= USAGE_BYTES_MAX),
             };
