@@ -1446,8 +1446,8 @@ pub struct MoveSource {
     /// moving a big key, or paused.
     #[prost(string, tag = "3")]
     pub doing: ::prost::alloc::string::String,
-    /// Keys and bytes of the slots that are moving, and how many of them have been moved. The keys
-    /// were counted before the move, and the bytes are estimated from a sample.
+    /// Keys and bytes of the slots that are moving, and how many of them have been moved. Both totals
+    /// are estimates. A key that is written to meanwhile counts once for each copy.
     #[prost(uint64, tag = "4")]
     pub keys_total: u64,
     #[prost(uint64, tag = "5")]
