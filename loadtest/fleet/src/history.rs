@@ -139,7 +139,9 @@ impl History {
         let proxies: Vec<String> = cluster.proxies.iter().map(|one| one.address.clone()).collect();
         let clients = Clients::start(setup, proxies.clone(), plan.seed);
         if setup.write_acks {
-            cluster.must("config set write_acks=1")?;
+            // As the manual advises: a confirmation takes up to four round trips.
+            let timeout_ms = 1000 + 8 * distance::delay(setup).as_millis();
+            cluster.must(&format!("config set write_acks=1 write_acks_timeout={timeout_ms}ms"))?;
         }
         for proxy in &proxies {
             codis_testbed::eventually("a proxy serves", || {
