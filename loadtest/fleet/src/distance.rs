@@ -1,7 +1,7 @@
 //! Puts machines in regions, and sets the delay between these.
 
 use crate::cluster::{Cluster, say};
-use crate::plan::Setup;
+use crate::plan::{Persistence, Setup};
 use crate::rules::PATIENCE;
 use codis_testbed::{Host, Network};
 use fastrand::Rng;
@@ -10,6 +10,9 @@ use std::time::Duration;
 
 /// The leader's polls need this long to find that a server is far away.
 const MEASURED_AFTER: Duration = Duration::from_secs(4);
+
+/// A move waits this long for an append-only file if it cannot read `appendfsync`.
+const WRITEBACK: Duration = Duration::from_secs(35);
 
 /// Connects a machine in the region that the setup has for it.
 pub(crate) fn host(network: &Network, setup: &Setup) -> Host {
@@ -31,7 +34,8 @@ pub(crate) fn delay(setup: &Setup) -> Duration {
 /// How long an operation, or the healing after it, may take. Each attempt of a move has about
 /// 200 round trips.
 pub(crate) fn patience(setup: &Setup) -> Duration {
-    PATIENCE + delay(setup) * 1500
+    let hides_fsyncs = setup.persistence == Persistence::AppendOnly && setup.config_renamed;
+    PATIENCE + delay(setup) * 1500 + if hides_fsyncs { WRITEBACK } else { Duration::ZERO }
 }
 
 /// Moves the regions apart.
