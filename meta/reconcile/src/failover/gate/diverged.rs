@@ -62,17 +62,17 @@ pub(super) fn unreplicated(
     // A master that hung runs one more tick when it continues. That alone shows no lag.
     let is_late_tick = deposed.loss.is_none() && ticks == Some(2);
     let by_ticks = ticks.filter(|_| !is_late_tick).map(Duration::from_secs);
-    // Ticks stand still on a master that only a proxy reaches. And offsets cannot be compared if
-    // the successor has caught up from another replica.
-    let may_have_served = loss.in_use && seen.is_admitted;
-    if bytes.map_or(ticks == Some(0) && !may_have_served, |bytes| bytes <= 0) {
+    // Offsets cannot be compared if the successor has caught up from another replica. Equal ticks
+    // say nothing about the writes that a running master has taken since its last one.
+    if bytes.map_or(ticks == Some(0) && !seen.is_admitted, |bytes| bytes <= 0) {
         None
     } else if by_ticks > Some(max) {
         Some(Extra::Unreplicated(by_ticks))
     } else if exceeds_limit(group, &loss) && (!deposed.spare || ticks != Some(0)) {
         Some(Extra::Unreplicated(loss.lag_ms.map(Duration::from_millis)))
     } else {
-        may_have_served.then_some(Extra::Unreplicated(None))
+        // Ticks stand still on a master that only a proxy reaches.
+        (loss.in_use && seen.is_admitted).then_some(Extra::Unreplicated(None))
     }
 }
 
@@ -174,13 +174,17 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_was_cut_off_with_a_proxy_is_kept_unless_offsets_show_no_writes() {
-        let group = Group { lag_max: Some(Duration::from_secs(1)), ..Group::default() };
-        let loss = Some(pb::Loss { lag_ms: Some(0), in_use: true, ..pb::Loss::default() });
-        let deposed = pb::Deposed { tick: 50, loss, ..pb::Deposed::default() };
-        for (former_id, offset, is_kept) in
-            [("old", 500, false), ("old", 620, true), ("donor", 620, true)]
-        {
+    fn a_running_master_with_equal_ticks_is_kept_unless_offsets_show_no_writes() {
+        let group = Group { lag_max: Some(Duration::from_millis(200)), ..Group::default() };
+        for (former_id, offset, lag_ms, in_use, is_kept) in [
+            ("old", 500, 0, true, false),
+            ("old", 620, 0, true, true),
+            ("donor", 620, 0, true, true),
+            ("donor", 620, 500, false, true),
+            ("donor", 620, 100, false, false),
+        ] {
+            let loss = Some(pb::Loss { lag_ms: Some(lag_ms), in_use, skipped: false });
+            let deposed = pb::Deposed { tick: 50, loss, ..pb::Deposed::default() };
             let old =
                 seen(50, &format!("master_replid:old master_repl_offset:{offset} db0:keys=9"));
             let old = Observation { is_admitted: true, ..old };
@@ -188,7 +192,7 @@ mod tests {
             let successor =
                 seen(90, &format!("master_replid:new master_repl_offset:900 {history}"));
             let found = unreplicated(&group, &old, &successor, &deposed);
-            assert_eq!(found.is_some_and(|it| it.is_kept(false)), is_kept, "{former_id} {offset}");
+            assert_eq!(found.is_some_and(|it| it.is_kept(false)), is_kept, "{former_id} {loss:?}");
         }
     }
 
