@@ -267,7 +267,11 @@ fn run_offered(cluster: &Cluster, line: &str) {
 pub(crate) fn sync_left_alone(cluster: &Cluster, status: &Status, group: &Group) -> bool {
     let master = cluster.server(&group.servers[0]);
     let is_left_alone = |address: &&String| {
-        let strays = |info: Info| info.text("master_host") != master.host_name();
+        // A kept server may have started as a replica of its successor, which refuses it.
+        let strays = |info: Info| match status.reports(&[address, "it is kept"]) {
+            true => !follows(&info, master),
+            false => info.text("master_host") != master.host_name(),
+        };
         let is_asked = status.offered("sync", address).is_some()
             || status.reports(&[address, "synced"])
             || status.reports(&[address, "sync it"]);

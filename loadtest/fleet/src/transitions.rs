@@ -66,10 +66,10 @@ impl Held {
         match self.transition {
             Transition::BrokenLink => self.set_cut(cluster, false),
             Transition::FullSync | Transition::Save => {
-                set(cluster.server(&self.master), SAVE_DELAY, 0)
+                unset(cluster.server(&self.master), SAVE_DELAY)
             }
             Transition::Load => {
-                self.replicas.iter().for_each(|it| set(cluster.server(it), LOAD_DELAY, 0))
+                self.replicas.iter().for_each(|it| unset(cluster.server(it), LOAD_DELAY))
             }
         }
     }
@@ -84,6 +84,17 @@ impl Held {
 fn set(server: &Server, name: &str, value: u64) {
     let value = value.to_string();
     codis_testbed::eventually(name, || server.call(&["CONFIG", "SET", name, &value]).is_ok());
+}
+
+/// Ends a delay, also for the next start: the leader may have rewritten the file meanwhile.
+fn unset(server: &Server, name: &str) {
+    set(server, name, 0);
+    let file = server.file("redis.conf");
+    let text = std::fs::read_to_string(&file).unwrap_or_default();
+    if text.contains(name) {
+        let others = text.split_inclusive('\n').filter(|line| !line.starts_with(name));
+        std::fs::write(&file, String::from_iter(others)).expect("the file can be written");
+    }
 }
 
 /// Lets replicas miss more than their master's backlog holds. Messages are replicated, but are no

@@ -125,6 +125,11 @@ impl Site {
                 say(&format!("{} follows the advice to wipe", self.name));
                 let _ = self.admin.try_run(&self.follow_anew(primary));
             }
+            // A new leader cannot tell how much a failover has lost.
+            if status["problems"].to_string().contains("loss acknowledge --gid") {
+                say(&format!("{} acknowledges its losses", primary.name));
+                let _ = primary.admin.try_run("loss acknowledge --all");
+            }
             let has_problems = status["problems"].as_array().is_some_and(|it| !it.is_empty());
             match number(&status["moment_unix_ms"]) > now_ms && !has_problems {
                 true => self.session().call(&["DBSIZE"]).map(drop),
