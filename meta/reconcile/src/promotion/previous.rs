@@ -21,8 +21,7 @@ use tokio::time::Instant;
 use super::view::View;
 use crate::failover::act;
 use crate::leader::member::Member;
-use crate::server::identity;
-use crate::server::{Masters, Processes};
+use crate::server::{Masters, Observation, Processes};
 use crate::timeouts::Wait;
 use crate::{Context, fence};
 
@@ -78,7 +77,8 @@ pub(super) async fn cut_off_replicas<M: Member, S: Masters>(context: &Context<M,
 }
 
 /// Names a replica that is no longer cut off. A sync that was still running when the target was
-/// chosen may have let it follow the previous master again, and confirm writes there.
+/// chosen may have let it follow the previous master again, and confirm writes there. A server that
+/// follows nobody confirms nothing, whatever its login is.
 pub(super) async fn reconnected<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
@@ -89,8 +89,9 @@ pub(super) async fn reconnected<M: Member, S: Masters>(
         let asked = context.servers.is_cut_off(other);
         let is_cut_off =
             context.servers.timeouts().within(other, Wait::Doubtful, asked).await.ok()?;
-        let is_own = async || !identity::is_foreign(context, view.group, other).await;
-        let is_free = is_cut_off == Some(false) && is_own().await;
+        let is_apart = |seen: Observation| seen.is_master() || seen.is_of_another(view.group);
+        let is_free =
+            is_cut_off == Some(false) && !context.servers.observe(other).await.is_ok_and(is_apart);
         is_free.then(|| reason!(MayHaveMore { server: other }))
     };
     join_all(others.map(look)).await.into_iter().flatten().next()

@@ -71,22 +71,13 @@ pub(crate) async fn same_run<M: Member, S: Servers>(
     Err(Doubt::Passing(reason!(RestartedMeanwhile { server: address })))
 }
 
-/// Whether an address leads to a server of another group than `group`.
-pub(crate) async fn is_foreign<M, S: Servers>(
-    context: &Context<M, S>,
-    group: u32,
-    address: &str,
-) -> bool {
-    context.servers.observe(address).await.is_ok_and(|seen| seen.is_of_another(group))
-}
-
 /// Cuts a replica of `group` off from its master. Leaves a server of another group alone.
 pub(crate) async fn cut_off<M, S: Masters>(
     context: &Context<M, S>,
     group: u32,
     address: &str,
 ) -> Result<(), ServerError> {
-    if is_foreign(context, group, address).await {
+    if context.servers.observe(address).await.is_ok_and(|seen| seen.is_of_another(group)) {
         return Ok(());
     }
     context.servers.cut_off(address).await

@@ -15,7 +15,7 @@ use crate::Operations;
 use crate::ProcessAt;
 use crate::Reconciler;
 use crate::redis::servers::RedisServers;
-use crate::server::{HealthCheck, Masters, Servers};
+use crate::server::{HealthCheck, Marks, Masters, Servers};
 
 /// A master and a protected replica that has caught up, with a running leader.
 pub(super) async fn group(master: &Redis, replica: &Redis) -> (Meta, Reconciler) {
@@ -333,6 +333,25 @@ async fn with_write_acks_the_replicas_leave_a_dead_master_before_one_of_them_tak
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn with_write_acks_a_former_master_that_follows_nobody_does_not_hold_up_a_failover() {
+    let (mut master, replica, former) = (redis(), redis(), redis());
+    let (meta, _drive) = group(&master, &replica).await;
+    meta.set("write_acks", "1").await;
+    let (servers, address) = (RedisServers::new(String::new()), former.address());
+    let seen = servers.observe(&address).await.expect("it answers");
+    let marks = Marks { fence: 1, order: 0 };
+    servers.admit(&address, (seen.stored_run_id(), 1), marks).await.expect("it is a master");
+    assert_eq!(former.client().run("SET own data"), Value::ok());
+    let add = pb::ServerAdd { group: 1, address, ..Default::default() };
+    meta.ok(Change::ServerAdd(add)).await;
+    let keys = write(&master, &replica);
+    master.kill();
+    leads(&meta, &replica).await;
+    assert_eq!(missing(&replica, &keys), Vec::<String>::new());
+    assert_eq!(former.client().run("GET own").text(), "data");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_is_still_connecting_to_its_master_can_be_cut_off() {
     // The master lets a new replica wait for its copy.
     let args = ["--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "3600"];
@@ -529,10 +548,7 @@ async fn a_master_that_is_out_of_memory_becomes_a_replica_and_keeps_its_limit() 
     assert!(full.client().run("SET a b").error().is_some_and(|why| why.starts_with("OOM")));
     let (servers, master) = (RedisServers::new(String::new()), other.address());
     let run_id = servers.observe(&master).await.expect("it answers").stored_run_id().to_owned();
-    servers
-        .admit(&master, (&run_id, 1), crate::Marks { fence: 1, order: 0 })
-        .await
-        .expect("it is let in");
+    servers.admit(&master, (&run_id, 1), Marks { fence: 1, order: 0 }).await.expect("it is let in");
     let guard = crate::Guard::AtMost(1);
     servers
         .follow(ProcessAt::any(&full.address()), Some(ProcessAt::any(&master)), guard)
@@ -549,7 +565,7 @@ async fn a_master_without_config_that_is_out_of_memory_becomes_a_replica() {
     assert_eq!(full.client().run("hidden SET maxmemory 1000"), Value::ok());
     let (servers, master) = (RedisServers::new(String::new()), other.address());
     let run_id = servers.observe(&master).await.expect("it answers").stored_run_id().to_owned();
-    let marks = crate::Marks { fence: 1, order: 0 };
+    let marks = Marks { fence: 1, order: 0 };
     servers.admit(&master, (&run_id, 1), marks).await.expect("it is let in");
     let (address, guard) = (full.address(), crate::Guard::AtMost(1));
     let followed = servers.follow(ProcessAt::any(&address), Some(ProcessAt::any(&master)), guard);
