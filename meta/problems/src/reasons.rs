@@ -473,10 +473,11 @@ table! { ();
         "Copy the keys from {server}, which may have the only copy. After that, migration_durability=none deletes them"
         "请从 {server} 复制这些键，它们可能没有其他副本。之后 migration_durability=none 会删除它们";
     ServeOldCopies { group, slots }
-        "To serve the old copies, take the slots offline and assign them to group {group}; some are gone if their \
-         deletion had begun. Or save them; migration_durability=none then deletes them. The slots are {slots}"
-        "若要使用旧副本，请将这些槽位下线并分配给组 {group}；如果删除已经开始，部分键已不存在。\
-         或者先保存它们，之后 migration_durability=none 会将其删除。这些槽位是 {slots}";
+        "To serve the old copies, take the slots offline and assign them to group {group}; they lack all writes \
+         since the move, and some are gone if their deletion had begun. To keep the present data, save them; \
+         migration_durability=none then deletes them. The slots are {slots}"
+        "若要使用旧副本，请将这些槽位下线并分配给组 {group}；它们缺少迁移之后的所有写入，如果删除已经开始，部分键已不存在。\
+         若要保留当前数据，请先保存旧副本，之后 migration_durability=none 会将其删除。这些槽位是 {slots}";
     AwaitsOwner { group }
         "group {group} keeps old copies of the keys until their owner has saved them"
         "组 {group} 会保留这些键的旧副本，直到其所有者保存完毕";
