@@ -159,9 +159,16 @@ impl View {
     ) -> Result<(), Reason> {
         let needed = u64::from(self.servers.acks).max(target.min_replicas().unwrap_or(0));
         let others = self.servers.replicas.iter().filter(|it| it.address != self.target);
-        let others = others.map(|server| polls.get(&server.address).map(|polled| &polled.last));
-        let follow =
-            others.chain([Some(master)]).map(|it| it.is_none_or(|it| can_follow(it, target)));
+        // A server that is down, or is a master with keys of its own, follows neither of the two.
+        let follow = others.filter_map(|server| match polls.get(&server.address) {
+            None => Some(true),
+            Some(polled) => {
+                let seen =
+                    polled.answer().filter(|it| !it.is_master() || it.keys_of_clients() == 0);
+                seen.map(|seen| can_follow(seen, target))
+            }
+        });
+        let follow = follow.chain([can_follow(master, target)]);
         let (able, unable): (Vec<bool>, Vec<bool>) = follow.partition(|can| *can);
         let is_short = !unable.is_empty() && (able.len() as u64) < needed;
         match self.guards_replicas && !master.is_stopping() && is_short {

@@ -78,10 +78,20 @@ async fn a_replica_is_not_promoted_if_writes_need_a_replica_and_none_could_follo
         let args = ["--repl-diskless-sync-delay", "0"].map(str::to_owned).into();
         Some(Redis::start_with(RedisOptions { program, args, ..RedisOptions::default() }))
     };
-    let [Some(old), Some(new)] = ["redis-7.0", "redis-8.8"].map(start) else { return };
+    let releases = ["redis-7.0", "redis-8.8", "redis-8.8", "redis-8.8"];
+    let [Some(old), Some(new), Some(mut dead), Some(unsynced)] = releases.map(start) else {
+        return;
+    };
     replicate(&new, &old);
-    let meta = Meta::with_group(&[&old.address(), &new.address()]).await;
-    let _drive = meta.drive("");
+    replicate(&dead, &old);
+    assert_eq!(unsynced.client().run("SET own data"), Value::ok());
+    let addresses = [&old, &new, &dead, &unsynced].map(Redis::address);
+    let meta = Meta::with_group(&addresses.each_ref().map(String::as_str)).await;
+    let drive = meta.drive("");
+    let is_polled = |address| drive.facts().get(address).is_some_and(|it| it.error.is_empty());
+    until("the leader has polled all", async || addresses.iter().all(is_polled)).await;
+    dead.kill();
+    until("it knows that one is down", async || !is_polled(&addresses[2])).await;
     for (needed, master) in [("1", &old), ("0", &new)] {
         new.client().call(&["CONFIG", "SET", "min-replicas-to-write", needed]);
         let is_known = async || !meta.group_1().await.servers[1].run_id.is_empty();
