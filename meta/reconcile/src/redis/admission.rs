@@ -423,7 +423,12 @@ impl Masters for RedisServers {
             }
             // The master refuses this password. The user name stays, so that `protect` leaves the
             // replica alone.
-            follow_as_user(&mut connection, CUT_OFF).await?;
+            match follow_as_user(&mut connection, CUT_OFF).await {
+                Err(CallError::Refused(_)) => {
+                    return reconnect(&mut connection, Some(NO_PORT)).await;
+                }
+                changed => changed?,
+            }
             match reconnect(&mut connection, None).await {
                 // It cannot be interrupted while it loads its data. `is_cut_off` says whether it
                 // has a link afterwards.
@@ -452,7 +457,7 @@ impl Masters for RedisServers {
                 Replication::parse(&connection.call(&["INFO", "replication"]).await?.into_text());
             let is_cut_off = match user.as_deref() {
                 // Another password is CUT_OFF, or that of a former `product_auth`.
-                Some("" | USER) => {
+                Some("" | USER) if info.master_port != Some(NO_PORT) => {
                     user.as_deref() == Some(USER)
                         && password.is_some_and(|password| !password.starts_with(&own))
                         && !info.is_linked()

@@ -388,6 +388,19 @@ async fn a_replica_with_a_link_is_not_cut_off_whatever_its_password_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_shows_its_settings_but_refuses_to_change_them_is_cut_off() {
+    let (master, replica) = (redis(), redis());
+    replicate(&replica, &master);
+    let rules = "ACL SETUSER default -config +config|get";
+    assert_eq!(replica.client().run(rules), Value::ok());
+    let servers = RedisServers::new(String::new());
+    assert_eq!(servers.is_cut_off(&replica.address()).await, Ok(Some(false)));
+    servers.cut_off(&replica.address()).await.expect("it is cut off");
+    assert!(!is_linked(&replica, &master));
+    assert_eq!(servers.is_cut_off(&replica.address()).await, Ok(Some(true)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_replica_cut_off_for_an_abandoned_failover_follows_again() {
     let (master, replica) = (redis(), redis());
     let (meta, drive) = group(&master, &replica).await;
