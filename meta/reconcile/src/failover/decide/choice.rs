@@ -4,7 +4,7 @@
 //! |---|---|
 //! | 1 | A replica with the newest writes that someone else has promoted stays the master. |
 //! | 2 | Only [eligible](Candidate::eligible) replicas count. |
-//! | 3 | The most data wins. Ties: no flaw, the oldest release, the data center, the priority. |
+//! | 3 | The most data wins. Ties: no flaw, oldest release, no failed attempt, zone, priority. |
 //! | 4 | A fitter replica takes the winner's place if it can copy the rest from it. |
 //! | 5 | Otherwise a winner with a [flaw](Candidate::sound) yields to the best one without. |
 //! | 6 | With `write_acks`, fewer than that many servers may have more data than the result. |
@@ -161,7 +161,9 @@ impl<'a> Election<'a> {
         };
         let preference = |(one, seen): Entry<'_>| {
             let is_near = one.datacenter == self.group.master.datacenter;
-            (self.fitness((one, seen)), is_near, Reverse(priority(seen)))
+            // It may refuse to become a master each time.
+            let has_failed = matches!(one.past, Past::Chosen { .. }) && !seen.is_master();
+            (self.fitness((one, seen)), !has_failed, is_near, Reverse(priority(seen)))
         };
         entries.reduce(|one, other| {
             let by_data =

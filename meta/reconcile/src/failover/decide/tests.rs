@@ -123,6 +123,14 @@ fn the_replica_with_most_of_the_writes_is_chosen_then_the_nearest_then_the_prefe
 }
 
 #[test]
+fn a_replica_that_has_not_become_the_master_yields_to_one_with_the_same_data() {
+    let tried = |one| Candidate { past: Past::Chosen { tick: 7 }, ..one };
+    let preferred = || tried(at("a", 7, 50, "slave_priority:1"));
+    assert_eq!(chosen(&[preferred(), at("b", 7, 50, "")]), "b");
+    assert_eq!(chosen(&[preferred(), at("b", 7, 49, "")]), "a");
+}
+
+#[test]
 fn the_release_that_all_can_follow_is_chosen_if_it_can_get_the_last_writes() {
     let old = |offset| at("old", 7, offset, "redis_version:7.0.15");
     let new = at("new", 7, 50, "redis_version:8.8.0 repl_backlog_first_byte_offset:21");
