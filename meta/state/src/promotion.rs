@@ -104,6 +104,7 @@ pub(super) fn begin_failover(
     let epoch = data.epoch + 1;
     let shutdown = change.shutdown && data.version >= V4;
     let loss = change.loss.filter(|_| data.version >= V4);
+    let compared = if data.version >= V6 { change.compared.clone() } else { Default::default() };
     let group = groups::get_mut(data, change.group);
     // Nothing can be copied from a master that is gone. Running syncs wait for the new one.
     for sync in group.servers.iter_mut().filter_map(|server| server.sync.as_mut()) {
@@ -125,6 +126,7 @@ pub(super) fn begin_failover(
             donor,
             shutdown,
             loss,
+            compared,
         }),
     });
     group.promotion_failure.clear();

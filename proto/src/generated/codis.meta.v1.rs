@@ -1339,7 +1339,7 @@ pub struct Sync {
     pub has_new_address: bool,
 }
 /// A promotion of a replica to master.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Promotion {
     /// The server that becomes master.
     #[prost(string, tag = "1")]
@@ -1359,7 +1359,7 @@ pub struct Promotion {
 }
 /// Nested message and enum types in `Promotion`.
 pub mod promotion {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Failover {
         /// The reason, as a sentence for operators.
         #[prost(string, tag = "1")]
@@ -1386,6 +1386,13 @@ pub mod promotion {
         /// Not set if at most a second of writes is lost.
         #[prost(message, optional, tag = "13")]
         pub loss: ::core::option::Option<super::Loss>,
+        /// From cluster version 6 on, with `cut_off`: the run ids of the replicas whose data was
+        /// compared, by address. The failover is aborted if one of these processes is gone.
+        #[prost(btree_map = "string, string", tag = "14")]
+        pub compared: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            ::prost::alloc::string::String,
+        >,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Prepared {
@@ -2654,7 +2661,7 @@ pub struct GroupPromoteBegin {
     pub target: ::prost::alloc::string::String,
 }
 /// Begins a promotion without the previous master.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupFailover {
     #[prost(uint32, tag = "1")]
     pub group: u32,
@@ -2681,6 +2688,11 @@ pub struct GroupFailover {
     pub shutdown: bool,
     #[prost(message, optional, tag = "16")]
     pub loss: ::core::option::Option<Loss>,
+    #[prost(btree_map = "string, string", tag = "17")]
+    pub compared: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupPromoteAdvance {

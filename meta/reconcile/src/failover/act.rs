@@ -51,10 +51,11 @@ pub(crate) enum Action {
     ResumeStream(String),
     /// Cuts all replicas off from the master. The rules then decide again.
     CutOff,
-    /// Begins a failover. `cut_off` says whether the replicas were cut off before the choice.
+    /// Begins a failover. If the replicas were cut off before the choice, `cut_off` has the run ids
+    /// of those that answered, by address.
     FailOver {
         successor: Successor,
-        cut_off: bool,
+        cut_off: Option<BTreeMap<String, String>>,
         reason: Reason,
     },
     /// Begins a failover that loses no write, because the master shuts down and still answers.
@@ -138,8 +139,12 @@ pub(crate) async fn run<M: Member, S: Masters>(
             Action::ResumeStream(address) => resume_stream(context, &address).await,
             Action::CutOff => outcome.uncut = Some(cut_off(context, group, Wait::Urgent).await),
             Action::FailOver { successor, cut_off, reason } => {
-                let reason = reason.to_string();
-                let how = pb::GroupFailover { reason, cut_off, ..Default::default() };
+                let how = pb::GroupFailover {
+                    reason: reason.to_string(),
+                    cut_off: cut_off.is_some(),
+                    compared: cut_off.unwrap_or_default(),
+                    ..Default::default()
+                };
                 fail_over(context, group, successor, how).await?;
             }
             Action::HandOver(successor) => {

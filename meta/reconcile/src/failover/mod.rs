@@ -163,7 +163,7 @@ pub(super) async fn follow<M: Member, S: Masters>(
     };
     // Its data is not compared, because the old master may have written more since.
     let successor = Successor { address: master.to_owned(), ..Successor::default() };
-    let action = Action::FailOver { successor, cut_off: false, reason };
+    let action = Action::FailOver { successor, cut_off: None, reason };
     act::run(context, &group, vec![action], &mut Outcome::default()).await
 }
 

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::view::View;
 use crate::failover::act;
 use crate::leader::member::Member;
-use crate::server::{Masters, Observation, Processes};
+use crate::server::{Masters, Processes};
 use crate::timeouts::Wait;
 use crate::{Context, fence};
 
@@ -76,9 +76,8 @@ pub(super) async fn cut_off_replicas<M: Member, S: Masters>(context: &Context<M,
     }
 }
 
-/// Names a replica that is no longer cut off. A sync that was still running when the target was
-/// chosen may have let it follow the previous master again, and confirm writes there. A server that
-/// follows nobody confirms nothing, whatever its login is.
+/// Names a replica that may have confirmed writes since the target was chosen. A sync that was
+/// still running then may have let it follow the previous master again.
 pub(super) async fn reconnected<M: Member, S: Masters>(
     context: &Context<M, S>,
     view: &View,
@@ -86,13 +85,32 @@ pub(super) async fn reconnected<M: Member, S: Masters>(
     let others = view.servers.replicas.iter().map(|server| &server.address);
     let others = others.filter(|one| ![view.source(), &view.target].contains(one));
     let look = async |other: &String| {
-        let asked = context.servers.is_cut_off(other);
-        let is_cut_off =
-            context.servers.timeouts().within(other, Wait::Doubtful, asked).await.ok()?;
-        let is_apart = |seen: Observation| seen.is_master() || seen.is_of_another(view.group);
-        let is_free =
-            is_cut_off == Some(false) && !context.servers.observe(other).await.is_ok_and(is_apart);
-        is_free.then(|| reason!(MayHaveMore { server: other }))
+        may_have_confirmed(context, view, other)
+            .await
+            .then(|| reason!(MayHaveMore { server: other }))
     };
     join_all(others.map(look)).await.into_iter().flatten().next()
+}
+
+/// Only a change since the choice counts, because the next choice would be the same otherwise.
+async fn may_have_confirmed<M, S: Masters>(
+    context: &Context<M, S>,
+    view: &View,
+    replica: &str,
+) -> bool {
+    let (servers, timeouts) = (&context.servers, context.servers.timeouts());
+    let compared = view.promotion.failover.as_ref().and_then(|it| it.compared.get(replica));
+    let is_cut_off = timeouts.within(replica, Wait::Doubtful, servers.is_cut_off(replica)).await;
+    if is_cut_off.is_err() && compared.is_none() {
+        return false;
+    }
+    let is_free = is_cut_off == Ok(Some(false));
+    match timeouts.within(replica, Wait::Urgent, servers.observe(replica)).await {
+        // Nothing shows whether a process that is gone had a link in the meantime.
+        Err(_) => is_free || compared.is_some(),
+        Ok(seen) if compared.is_some_and(|run| run != seen.stored_run_id()) => true,
+        // It confirms nothing at the previous master, whatever its login is.
+        Ok(seen) if seen.is_master() || seen.is_of_another(view.group) => false,
+        Ok(seen) => is_free || is_cut_off.is_err() && seen.is_linked(),
+    }
 }

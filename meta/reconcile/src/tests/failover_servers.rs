@@ -349,6 +349,51 @@ async fn with_write_acks_a_former_master_that_follows_nobody_does_not_hold_up_a_
     leads(&meta, &replica).await;
     assert_eq!(missing(&replica, &keys), Vec::<String>::new());
     assert_eq!(former.client().run("GET own").text(), "data");
+    let compared = meta.node.history(0).iter().find_map(|it| match &it.command.change {
+        Some(Change::GroupFailover(failover)) => Some(failover.compared.clone()),
+        _ => None,
+    });
+    assert_eq!(compared.expect("it is in the history")[&former.address()], seen.stored_run_id());
+}
+
+/// A replica is cut off and compared. A delayed sync then lets it confirm another write, and it
+/// ends before the failover looks at it again.
+async fn is_aborted_for_a_late_write(ends: fn(&mut Redis)) {
+    let (mut master, chosen, mut other) = (redis(), redis(), redis());
+    replicate(&chosen, &master);
+    replicate(&other, &master);
+    let meta = Meta::with_group(&[&master.address(), &chosen.address(), &other.address()]).await;
+    meta.set("write_acks", "1").await;
+    let servers = RedisServers::new(String::new());
+    servers.cut_off(&chosen.address()).await.expect("it answers");
+    let seen = servers.observe(&other.address()).await.expect("it answers");
+    meta.ok(Change::GroupFailover(pb::GroupFailover {
+        group: 1,
+        target: chosen.address(),
+        cut_off: true,
+        compared: [(other.address(), seen.stored_run_id().to_owned())].into(),
+        ..Default::default()
+    }))
+    .await;
+    write(&master, &other);
+    assert_eq!(other.client().run("SAVE"), Value::ok());
+    master.kill();
+    ends(&mut other);
+    let _drive = meta.drive("");
+    let group = meta.settled().await;
+    assert_eq!(group.servers[0].address, master.address());
+    let why = format!("{} may have received more writes", other.address());
+    assert_eq!(group.promotion_failure, why);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_write_acks_a_failover_is_aborted_if_a_compared_replica_has_died() {
+    is_aborted_for_a_late_write(Redis::kill).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_write_acks_a_failover_is_aborted_if_a_compared_replica_has_restarted() {
+    is_aborted_for_a_late_write(Redis::restart).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

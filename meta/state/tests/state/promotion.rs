@@ -202,6 +202,22 @@ fn a_failover_is_refused_if_a_sync_has_let_a_replica_follow_again() {
 }
 
 #[test]
+fn a_failover_has_the_compared_replicas_only_from_cluster_version_6_on() {
+    for (version, expected) in [(5, 0), (6, 1)] {
+        let (mut cluster, target) = (Cluster::bare(), address(1, 2));
+        let servers = [server(1, &address(1, 1)), server(1, &target)];
+        let compared = [(target.clone(), "run".to_owned())].into();
+        let failover = pb::GroupFailover { group: 1, target, compared, ..Default::default() };
+        let setup = [product("demo"), group(1)].into_iter().chain(servers);
+        for change in setup.chain([Change::GroupFailover(failover)]) {
+            cluster.apply(&pb::Command { version, ..cluster.command(change) });
+        }
+        let stored = cluster.group(1).promotion.clone().and_then(|it| it.failover);
+        assert_eq!(stored.expect("it has begun").compared.len(), expected);
+    }
+}
+
+#[test]
 fn a_replica_that_has_skipped_commands_is_incomplete_until_it_is_synced() {
     let mut cluster = Cluster::with_groups(1);
     let seen = |run: &str, count| {

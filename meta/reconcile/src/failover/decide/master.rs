@@ -204,7 +204,7 @@ fn unwritable(inputs: Inputs<'_>) -> Decided<Option<Action>> {
     candidates.retain(|one| one.seen().is_some_and(|seen| !seen.has_failing_disk()));
     let successor = elect(inputs, &candidates, |it| it.choose_complete(master));
     let reason = reason!(CannotPersist {});
-    Ok(successor.map(|successor| Action::FailOver { successor, cut_off: false, reason }))
+    Ok(successor.map(|successor| Action::FailOver { successor, cut_off: None, reason }))
 }
 
 /// The candidates of a failover. The data of one that could not be cut off may still grow.
@@ -267,8 +267,13 @@ fn fail_over(inputs: Inputs<'_>, previous: Previous, reason: Reason) -> Decided<
 /// With `write_acks`, the replicas are cut off first, so that no more writes are confirmed at the
 /// old master. The choice is then made again.
 fn replace(inputs: Inputs<'_>, successor: Successor, reason: Reason) -> Action {
-    let cut_off = inputs.facts.uncut().is_some();
-    match inputs.group.acks > 0 && !cut_off {
+    let Inputs { group, facts, .. } = inputs;
+    let run = |pb::Server { address, .. }: &pb::Server| {
+        let seen = facts.server(address).ok()?.as_ref().ok()?;
+        Some((address.clone(), seen.stored_run_id().to_owned()))
+    };
+    let cut_off = facts.uncut().map(|_| group.replicas.iter().filter_map(run).collect());
+    match group.acks > 0 && cut_off.is_none() {
         true => Action::CutOff,
         false => Action::FailOver { successor, cut_off, reason },
     }
@@ -401,5 +406,5 @@ fn demoted(inputs: Inputs<'_>, master: &Observation) -> Decided<Vec<Action>> {
     }
     let reason = reason!(SwitchedOutside { master: address });
     let successor = elect(inputs, &others, |it| it.successor((&leader, seen), (&leader, seen)));
-    Ok(vec![Action::FailOver { successor, cut_off: false, reason }])
+    Ok(vec![Action::FailOver { successor, cut_off: None, reason }])
 }
