@@ -60,11 +60,16 @@ pub(crate) fn plan(seed: u64, installed: &[Release], wants_standby: bool) -> Pla
     let pressures =
         [(1, Pressure::Stall), (1, Pressure::SlowPipeline), (2 * persists, Pressure::FullDisk)];
     let pressure = Some(weighted(&mut Rng::with_seed(seed.rotate_left(32) ^ 2), &pressures));
+    // Each of the three must be able to follow any other, and to become the master.
+    let fails_twice = has_one_release
+        && !(priorities || setup.config_renamed)
+        && setup.groups.iter().any(|group| group.len() == 3);
     Plan {
         seed,
         setup,
         episodes,
         pressure,
+        fails_twice,
         rounds,
         import,
         backups,

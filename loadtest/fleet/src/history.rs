@@ -7,6 +7,7 @@ use crate::cluster::{Cluster, kill, relaunch, say};
 use crate::distance;
 use crate::faults::{Damage, Strike, Survives};
 use crate::imports;
+use crate::kept;
 use crate::ledger::{Allowance, Exposure};
 use crate::losses::Loss;
 use crate::names;
@@ -91,6 +92,10 @@ pub(crate) fn run(
     }
     if let Some(pressure) = plan.pressure {
         let result = history.press(pressure, &mut Rng::with_seed(plan.seed));
+        history.watchdog.check().and(result)?;
+    }
+    if plan.fails_twice {
+        let result = history.fail_twice(&mut Rng::with_seed(plan.seed));
         history.watchdog.check().and(result)?;
     }
     for round in &plan.rounds {
@@ -233,6 +238,19 @@ impl History {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Lets a group of three lose two masters while clients write, if there still is one.
+    fn fail_twice(&mut self, rng: &mut Rng) -> Checked {
+        let (cluster, status) = (&mut self.cluster, &self.healed.status);
+        let Some(group) = status.groups.iter().find(|group| group.servers.len() == 3) else {
+            return Ok(());
+        };
+        say(&format!("EPISODE: two failovers in group {}", group.gid));
+        distance::begin(cluster);
+        self.clients.resume();
+        let damages = kept::fail_twice(cluster, (status, group.gid), rng)?;
+        self.settle(&Events { damages, ..Events::default() }, rng)
     }
 
     /// Changes the product's shape while a fault strikes.

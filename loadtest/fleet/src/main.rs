@@ -19,6 +19,7 @@ mod draw;
 mod faults;
 mod history;
 mod imports;
+mod kept;
 mod ledger;
 mod losses;
 mod machines;
@@ -133,6 +134,7 @@ fn run_inside(options: &Options, installed: &Installed) -> bool {
     let is_whole = !(options.only_names || options.only_pressure || options.only_pairs);
     let has_standby = options.only_standby || is_whole && options.seed % 4 == 1;
     let mut plan = draw::plan(options.seed, &installed.releases(), has_standby);
+    plan.fails_twice &= !(options.only_names || options.only_pressure);
     if options.only_names {
         plan.name_faults.retain(|fault| matches!(fault, NameFault::Move(_)));
         let (episodes, pressure, rounds, import, backups, changes_password) = Default::default();

@@ -10,6 +10,8 @@ pub(crate) struct Plan {
     pub(crate) setup: Setup,
     pub(crate) episodes: Vec<Episode>,
     pub(crate) pressure: Option<Pressure>,
+    /// A group of three loses two masters, and the operator does nothing in between.
+    pub(crate) fails_twice: bool,
     pub(crate) rounds: Vec<Round>,
     pub(crate) import: Option<Import>,
     /// Seeds the choices of a continuous backup, if there is one.
@@ -332,6 +334,9 @@ impl fmt::Display for Plan {
         write!(f, "seed {}: {:?}", self.seed, self.setup)?;
         self.episodes.iter().try_for_each(|episode| write!(f, "\n  {episode}"))?;
         self.pressure.iter().try_for_each(|pressure| write!(f, "\n  {pressure:?}"))?;
+        if self.fails_twice {
+            f.write_str("\n  two failovers in a row")?;
+        }
         self.rounds.iter().try_for_each(|round| write!(f, "\n  {round:?}"))?;
         if let Some(choices) = self.backups {
             let when =
