@@ -418,7 +418,7 @@ impl History {
         let promotion = (is_planned && delay.is_none()).then(measure).transpose()?;
         match episode.operation {
             Some(Operation::RestoreDump) => {
-                events.restored = Some(operations::restore_dump(cluster, &self.clients)?);
+                events.restored = Some(operations::restore_dump(cluster, &self.clients, rng)?);
             }
             Some(operation) => {
                 running = operations::begin(operation, groups, cluster, &status, rng)?

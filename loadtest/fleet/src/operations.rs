@@ -250,7 +250,11 @@ impl Running {
 
 /// Takes a backup, flushes all keys by accident, and restores the backup as Redis's manual says.
 /// Returns the moment before the backup.
-pub(crate) fn restore_dump(cluster: &mut Cluster, clients: &Clients) -> Checked<Instant> {
+pub(crate) fn restore_dump(
+    cluster: &mut Cluster,
+    clients: &Clients,
+    rng: &mut Rng,
+) -> Checked<Instant> {
     let healed = operator::heal(cluster, clients)?;
     let masters = healed.status.groups.iter().map(|group| &group.servers[0]);
     for master in masters.clone().map(|address| cluster.server(address)) {
@@ -265,6 +269,10 @@ pub(crate) fn restore_dump(cluster: &mut Cluster, clients: &Clients) -> Checked<
         master.note_evictions();
         master.kill();
         fs::rename(master.file("backup.rdb"), master.file("dump.rdb")).expect("it is there");
+        // Otherwise Redis would replace the backup with the data of that server.
+        master.remove_replicaof();
+        // The failover may begin before it is back.
+        sleep(Duration::from_millis(rng.u64(..1000)));
         master.start();
         say(&format!("{address} has restarted with its backup"));
     }

@@ -135,6 +135,17 @@ impl Server {
         }
     }
 
+    /// Lets it start as a master from now on.
+    pub(crate) fn remove_replicaof(&mut self) {
+        if let Some(place) = self.args.iter().position(|arg| arg == "--replicaof") {
+            self.args.drain(place..place + 3);
+        }
+        if let Ok(text) = fs::read_to_string(self.file("redis.conf")) {
+            let lines = Vec::from_iter(text.lines().filter(|it| !it.starts_with("replicaof ")));
+            fs::write(self.file("redis.conf"), lines.join("\n") + "\n").expect("it can be written");
+        }
+    }
+
     /// Puts the new password into its configuration, and uses it from now on.
     pub(crate) fn keep_new_password(&mut self) {
         self.password = Some(NEW_PASSWORD);
