@@ -6,12 +6,15 @@
 use codis_proto::meta::v1 as pb;
 
 use crate::compatibility::Compatibility;
+use crate::version::V6;
 
 /// The replicas that count; `None` until the leader has named a server of the group.
 #[must_use]
 pub fn of(data: &pb::State, group: &pb::Group) -> Option<pb::OwnReplicas> {
     let counts = |server: &&pb::Server| {
-        server.in_step && server.deposed.is_none() || server.sync.is_some_and(|sync| sync.running)
+        let syncs = server.sync.is_some_and(|sync| sync.running);
+        // If its sync fails, a failover waits only for a server that is in step.
+        server.in_step && (server.deposed.is_none() || syncs) || syncs && data.version < V6
     };
     let (own, others): (Vec<_>, Vec<_>) = group.servers.iter().skip(1).partition(counts);
     let names = |servers: Vec<&pb::Server>| -> Vec<String> {
@@ -112,6 +115,11 @@ mod tests {
         for (version, counts_outside) in [(4, true), (5, false)] {
             let own = of(version, all.clone()).expect("they have names");
             assert_eq!(counted(&own, &listed), [false, true, false, false, counts_outside]);
+        }
+        let sync = Some(pb::Sync { running: true, ..pb::Sync::default() });
+        let syncing = Vec::from_iter(all.into_iter().map(|it| pb::Server { sync, ..it }));
+        for (version, names) in [(5, &["a", "b", "d"][..]), (6, &["a", "d"])] {
+            assert_eq!(of(version, syncing.clone()).expect("they have names").names, names);
         }
     }
 }

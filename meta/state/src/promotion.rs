@@ -99,12 +99,16 @@ pub(super) fn begin_failover(
     Refusal::unless(is_current, Code::EpochConflict, || {
         format!("a server of group {} was synced meanwhile: compare its servers again", group.id)
     })?;
+    let compared = if data.version >= V6 { change.compared.clone() } else { Default::default() };
+    for (address, run_id) in &compared {
+        groups::position(group, address)?;
+        identity::check_run(address, run_id)?;
+    }
     actions::yield_to_failover(data, change.group);
     placement_rules::yield_to_failover(data, change.group);
     let epoch = data.epoch + 1;
     let shutdown = change.shutdown && data.version >= V4;
     let loss = change.loss.filter(|_| data.version >= V4);
-    let compared = if data.version >= V6 { change.compared.clone() } else { Default::default() };
     let group = groups::get_mut(data, change.group);
     // Nothing can be copied from a master that is gone. Running syncs wait for the new one.
     for sync in group.servers.iter_mut().filter_map(|server| server.sync.as_mut()) {

@@ -1386,8 +1386,8 @@ pub mod promotion {
         /// Not set if at most a second of writes is lost.
         #[prost(message, optional, tag = "13")]
         pub loss: ::core::option::Option<super::Loss>,
-        /// From cluster version 6 on, with `cut_off`: the run ids of the replicas whose data was
-        /// compared, by address. The failover is aborted if one of these processes is gone.
+        /// From cluster version 6 on, with `cut_off`: the run ids of the replicas that were cut off
+        /// and compared, by address. The failover is aborted if one of these processes is gone.
         #[prost(btree_map = "string, string", tag = "14")]
         pub compared: ::prost::alloc::collections::BTreeMap<
             ::prost::alloc::string::String,

@@ -52,7 +52,7 @@ pub(crate) enum Action {
     /// Cuts all replicas off from the master. The rules then decide again.
     CutOff,
     /// Begins a failover. If the replicas were cut off before the choice, `cut_off` has the run ids
-    /// of those that answered, by address.
+    /// of those for which that has succeeded, by address.
     FailOver {
         successor: Successor,
         cut_off: Option<BTreeMap<String, String>>,

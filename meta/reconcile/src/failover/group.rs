@@ -138,6 +138,13 @@ impl Group {
         !self.master.listed_as.is_empty() && self.replicas.iter().any(is_unnamed)
     }
 
+    /// Whether a replica that confirms writes may return to the master after it was cut off. The
+    /// command of a sync can arrive at any time, also after that sync has failed.
+    pub(crate) fn may_relink(&self) -> bool {
+        let has_open_sync = |it: &pb::Server| it.sync.is_some() || !it.sync_failure.is_empty();
+        self.replicas.iter().any(|it| it.in_step && has_open_sync(it))
+    }
+
     pub(crate) fn has_server(&self, address: &str) -> bool {
         self.replicas
             .iter()

@@ -293,7 +293,8 @@ async fn prepared<M: Member, S: Masters>(
     attempt: &mut Attempt,
     shut: &Shut<'_>,
 ) -> Result<Option<Reason>, Lost> {
-    if view.cut_off && !attempt.told {
+    // A donor that has become a master could not be chosen as a donor again.
+    if view.cut_off && !attempt.told && attempt.donor_steps == 0 {
         let reason = previous::reconnected(context, view).await;
         if reason.is_some() {
             // The next attempt compares all replicas again.

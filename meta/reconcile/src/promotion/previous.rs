@@ -98,19 +98,19 @@ async fn may_have_confirmed<M, S: Masters>(
     view: &View,
     replica: &str,
 ) -> bool {
-    let (servers, timeouts) = (&context.servers, context.servers.timeouts());
-    let compared = view.promotion.failover.as_ref().and_then(|it| it.compared.get(replica));
-    let is_cut_off = timeouts.within(replica, Wait::Doubtful, servers.is_cut_off(replica)).await;
-    if is_cut_off.is_err() && compared.is_none() {
+    let run = view.compared.get(replica);
+    // The choice has assumed the worst of it. Before cluster version 6, no replica is recorded.
+    if run.is_none() && !view.compared.is_empty() {
         return false;
     }
-    let is_free = is_cut_off == Ok(Some(false));
-    match timeouts.within(replica, Wait::Urgent, servers.observe(replica)).await {
-        // Nothing shows whether a process that is gone had a link in the meantime.
-        Err(_) => is_free || compared.is_some(),
-        Ok(seen) if compared.is_some_and(|run| run != seen.stored_run_id()) => true,
-        // It confirms nothing at the previous master, whatever its login is.
-        Ok(seen) if seen.is_master() || seen.is_of_another(view.group) => false,
-        Ok(seen) => is_free || is_cut_off.is_err() && seen.is_linked(),
-    }
+    let servers = &context.servers;
+    let asked = async { Ok((servers.is_cut_off(replica).await?, servers.observe(replica).await?)) };
+    let Ok((is_cut_off, seen)) = servers.timeouts().within(replica, Wait::Urgent, asked).await
+    else {
+        // Nothing shows whether it had a link in the meantime.
+        return run.is_some();
+    };
+    // Such a server confirms nothing at the previous master, whatever its login is.
+    let is_apart = seen.is_master() || seen.is_of_another(view.group);
+    run.is_some_and(|run| run != seen.stored_run_id()) || is_cut_off == Some(false) && !is_apart
 }

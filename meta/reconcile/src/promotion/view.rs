@@ -40,6 +40,8 @@ pub(super) struct View {
     pub(super) data: Recency,
     /// The replicas were cut off from the previous master beforehand.
     pub(super) cut_off: bool,
+    /// The run ids of those that were, by address.
+    pub(super) compared: BTreeMap<String, String>,
     /// The previous master of a failover is shutting down, and still answers.
     pub(super) shutdown: bool,
     /// Nobody has accepted that the target evicts keys as the master.
@@ -77,6 +79,7 @@ impl View {
                 .as_ref()
                 .map_or(Recency::Empty, |it| Recency::from_stored(it.tick, it.acks)),
             cut_off: promotion.failover.as_ref().is_some_and(|failover| failover.cut_off),
+            compared: promotion.failover.iter().flat_map(|it| it.compared.clone()).collect(),
             shutdown: promotion.failover.as_ref().is_some_and(|failover| failover.shutdown),
             must_fit: risks::must_fit_successor(state, id),
             guards_clocks: Compatibility::of(state).guards_clocks(),

@@ -131,9 +131,9 @@ fn unreachable(inputs: Inputs<'_>, refused: bool) -> Decided<Vec<Action>> {
         true => (facts.votes(&group.master.address)?.clone(), group.proxies),
         false => (Votes::default(), 0),
     };
-    // Without `write_acks`, a proxy that has not reported it as silent may still write there.
+    // A proxy that has not reported it as silent may still write there.
     let has_users = votes.against(Duration::ZERO) + votes.idle < users;
-    let state = match has_users && !refused && group.acks == 0 {
+    let state = match has_users && !refused && (group.acks == 0 || group.may_relink()) {
         true => Previous::InUse,
         false => Previous::Away,
     };
@@ -270,7 +270,8 @@ fn replace(inputs: Inputs<'_>, successor: Successor, reason: Reason) -> Action {
     let Inputs { group, facts, .. } = inputs;
     let run = |pb::Server { address, .. }: &pb::Server| {
         let seen = facts.server(address).ok()?.as_ref().ok()?;
-        Some((address.clone(), seen.stored_run_id().to_owned()))
+        let is_cut_off = !facts.uncut()?.contains_key(address);
+        is_cut_off.then(|| (address.clone(), seen.stored_run_id().to_owned()))
     };
     let cut_off = facts.uncut().map(|_| group.replicas.iter().filter_map(run).collect());
     match group.acks > 0 && cut_off.is_none() {

@@ -12,10 +12,11 @@ use super::choice::{Election, Successor};
 use super::flaw::{Flaw, Obstacle};
 use super::lineage::Last;
 use super::{Inputs, restart};
+use crate::failover::act::Action;
 use crate::failover::gate::{Restart, restart};
 use crate::failover::group::Group;
 use crate::failover::memory::Memory;
-use crate::failover::observe::Facts;
+use crate::failover::observe::{Facts, Health, Reach, Vote, Votes};
 use crate::server::{Marks, Observation};
 
 pub(crate) fn seen(tick: u64, info: &str) -> Observation {
@@ -507,4 +508,45 @@ fn a_master_that_shuts_down_is_replaced_only_by_a_replica_with_all_its_writes() 
     let new = at("new", 7, 50, "redis_version:8.8.0 repl_backlog_first_byte_offset:21");
     assert_eq!(complete(&[new.clone(), old(49)]), None);
     assert_eq!(complete(&[new, old(50)]).as_deref(), Some("old"));
+}
+
+/// The failover of a group with `write_acks=2`, whose master is silent for one proxy. `other` is a
+/// replica that could not be cut off.
+fn fail_over_beside(other: pb::Server, proxies: usize) -> (Option<pb::Loss>, Vec<String>) {
+    let best = pb::Server { address: "best".into(), in_step: true, ..Default::default() };
+    let (replicas, after) = (vec![best, other], Duration::from_secs(2));
+    let group = &Group { replicas, after, proxies, acks: 2, ..Group::default() };
+    let failed = tokio::time::Instant::now();
+    let mut facts = Facts::new(Default::default(), failed + 2 * after, 0);
+    facts.add_cut(group, [("other".to_owned(), Reason::quote("it loads"))].into());
+    group.replicas.iter().for_each(|it| facts.add(&it.address, Ok(seen(7, "role:slave"))));
+    let silent = vec![Vote { waited: 2 * after, ..Vote::default() }];
+    (facts.reach, facts.votes) =
+        (Some(Reach { has_slots: true, busy: false }), Some(Votes { silent, ..Votes::default() }));
+    let inputs = Inputs { group, memory: &Memory::new(failed), facts: &facts };
+    match super::master::decide(inputs, Health::Silent).expect("it has all facts").pop() {
+        Some(Action::FailOver { successor, cut_off: Some(compared), .. }) => {
+            (successor.loss, compared.into_keys().collect())
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn with_write_acks_a_master_is_in_use_if_a_delayed_sync_can_bring_a_replica_back_to_it() {
+    let other = pb::Server { address: "other".into(), in_step: true, ..Default::default() };
+    let syncing = pb::Server { sync: Some(pb::Sync::default()), ..other.clone() };
+    let failed = pb::Server { sync_failure: "no answer".into(), ..other.clone() };
+    let new = pb::Server { in_step: false, ..syncing.clone() };
+    for (other, proxies, in_use) in [
+        (other, 2, false),
+        (syncing.clone(), 2, true),
+        (syncing, 1, false),
+        (failed, 2, true),
+        (new, 2, false),
+    ] {
+        let (loss, compared) = fail_over_beside(other.clone(), proxies);
+        assert_eq!(loss.map(|it| it.in_use), in_use.then_some(true), "{other:?} {proxies}");
+        assert_eq!(compared, ["best"]);
+    }
 }

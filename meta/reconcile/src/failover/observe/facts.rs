@@ -67,7 +67,7 @@ pub(crate) struct Facts {
     pub(super) poll: Arc<BTreeMap<String, Polled>>,
     pub(super) servers: BTreeMap<String, Answer>,
     pub(super) info: Option<Answer>,
-    pub(super) votes: Option<Votes>,
+    pub(crate) votes: Option<Votes>,
     pub(crate) reach: Option<Reach>,
     pub(super) identities: BTreeMap<String, Result<Option<pb::Server>, Doubt>>,
     pub(super) twins: BTreeMap<String, bool>,
