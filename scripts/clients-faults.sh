@@ -10,7 +10,8 @@ cd "$(dirname "$0")/.."
 tests=loadtest/clients/faults
 # Debian installs HAProxy there.
 PATH=$PATH:/usr/sbin
-scripts/install.sh redis-server=redis-server python3=python3 node=nodejs npm=npm php=php-cli \
+scripts/need-node.sh
+scripts/install.sh redis-server=redis-server python3=python3 php=php-cli \
     haproxy=haproxy go=golang-go
 python3 -c 'import venv, ensurepip' 2>/dev/null ||
     scripts/install.sh python3-venv-is-missing=python3-venv

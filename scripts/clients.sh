@@ -27,7 +27,12 @@ read -ra selected <<<"${CODIS_CLIENTS_PROGRAMS:-}"
 # Some programs import others, which must leave no files in the repository.
 export PYTHONDONTWRITEBYTECODE=1
 
-scripts/install.sh redis-server=redis-server python3=python3 node=nodejs npm=npm
+if [ "${2:-}" = quick ] && ! hint=$(scripts/need-node.sh 2>&1); then
+    echo "NOT TESTED: applications, because ${hint#error: }" >&2
+    exit 0
+fi
+scripts/need-node.sh
+scripts/install.sh redis-server=redis-server python3=python3
 python3 -c 'import venv, ensurepip' 2>/dev/null ||
     scripts/install.sh python3-venv-is-missing=python3-venv
 

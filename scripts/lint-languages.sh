@@ -20,7 +20,7 @@ javascript() {
     local files output
     mapfile -t files < <(checked '*.js' '*.mjs' '*.cjs')
     [ ${#files[@]} -gt 0 ] || return 0
-    "$scripts/install.sh" node=nodejs npm=npm
+    "$scripts/need-node.sh"
     cp "$settings"/{package.json,eslint.config.mjs} "$tools"
     if ! cmp -s "$tools/package.json" "$tools/package.installed"; then
         npm install --prefix "$tools" --include=dev --no-package-lock --ignore-scripts --no-audit \

@@ -3,6 +3,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+if ! hint=$(scripts/need-node.sh 2>&1); then
+    echo "NOT TESTED: the lint of JavaScript and Python, because ${hint#error: }" >&2
+    exit 0
+fi
 lint=$PWD/scripts/lint-languages.sh
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR

@@ -16,7 +16,10 @@ missing() {
     exit 0
 }
 scripts/install.sh redis-server=redis-server
-scripts/install.sh node=nodejs npm=npm || missing Node.js
+if ! hint=$(scripts/need-node.sh 2>&1); then
+    echo "NOT TESTED: the web page, because ${hint#error: }" >&2
+    exit 0
+fi
 if [ -z "${CODIS_CHROMIUM:-}" ]; then
     scripts/install.sh chromium=chromium || missing Chromium
     CODIS_CHROMIUM=$(command -v chromium)
@@ -31,7 +34,7 @@ fi
 export CODIS_CHROMIUM
 
 # The browser driver, and an accessibility checker. Neither is part of a program.
-packages=(playwright-core@1.66.1 axe-core@4.14.1)
+packages=(playwright-core@1.66.1 axe-core@4.14.2)
 folder=${CARGO_TARGET_DIR:-target}/page-test
 mkdir -p "$folder"
 folder=$(cd "$folder" && pwd)

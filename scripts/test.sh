@@ -38,7 +38,7 @@ scripts/install.sh redis-server=redis-server redis-cli=redis-tools openssl=opens
 nextest=$(scripts/nextest.sh)
 if [ -z "$pattern" ]; then
     # Tests have no terminal for sudo. If this fails, those that need the packages say so.
-    packages=(node=nodejs npm=npm promtool=prometheus curl=curl faketime=faketime
+    packages=(promtool=prometheus curl=curl faketime=faketime
         /usr/lib/redis/modules/redisearch.so=redis-redisearch /usr/sbin/nutcracker=nutcracker)
     [ -n "${CODIS_CHROMIUM:-}" ] || packages+=(chromium=chromium)
     scripts/install.sh "${packages[@]}" || true

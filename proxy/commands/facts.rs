@@ -118,7 +118,8 @@ fn fact(entry: &Value, docs: &Value, help: Option<Value>) -> Fact {
     let mut info = entry.items().to_vec();
     let subcommands = info[9].items().len();
     info[9] = Value::Set(Vec::new());
-    let pairs = docs.items().chunks_exact(2).filter(|pair| pair[0].as_str() != "subcommands");
+    let pairs =
+        docs.items().as_chunks::<2>().0.iter().filter(|pair| pair[0].as_str() != "subcommands");
     // Modules may have names in upper case.
     let name = info[0].as_str().to_lowercase();
     info[0] = Value::bulk(&name);

@@ -149,7 +149,7 @@ fn shape(spec: &Value) -> Vec<String> {
             shape.push(kind.clone());
         }
         shape.push(kind);
-        let values = half.field("spec").map_or(&[][..], Value::items).chunks_exact(2);
+        let values = half.field("spec").map_or(&[][..], Value::items).as_chunks::<2>().0.iter();
         shape.extend(values.map(|pair| match &pair[1] {
             Value::Integer(number) => number.to_string(),
             other => other.as_str().to_owned(),

@@ -82,7 +82,7 @@ pub fn duration(text: &str, max: Duration) -> Result<Duration, UnitError> {
 ///
 /// # Errors
 /// None: every text is a valid password.
-pub fn secret(text: &str) -> Result<Secret, std::convert::Infallible> {
+pub fn secret(text: &str) -> Result<Secret, !> {
     Ok(Secret::new(text))
 }
 

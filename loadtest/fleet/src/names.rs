@@ -39,7 +39,7 @@ pub(crate) fn move_servers(
         say(&format!("names are right: {entries:?}"));
         cluster.names.lock().set(entries);
     }
-    let until = Some(Instant::now()).filter(|_| !cluster.setup.config_renamed);
+    let until = (!cluster.setup.config_renamed).then(Instant::now);
     let took = heal_unattended(cluster, how)?;
     // A new leader has no connection of the time before.
     cluster.members.iter_mut().for_each(kill);

@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 /// A command that runs at the top of the repository, with the programs of this build.
 fn command(line: &str) -> Command {
     let this = std::env::current_exe().expect("this program has a path");
-    let tool = beside(this.parent().expect("it is in the folder `deps`"), "codis-loadtest");
+    let build = this.ancestors().find(|it| it.ends_with("build"));
+    let tool = beside(build.expect("cargo puts it below `build`"), "codis-loadtest");
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "TERM", "--"]).args(line.split(' ')).stdin(Stdio::null());
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));

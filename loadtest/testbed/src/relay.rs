@@ -136,7 +136,7 @@ impl Shared {
     /// Takes up to `wanted` bytes from the remaining limit on reply bytes.
     fn allowed_reply_bytes(&self, wanted: usize) -> usize {
         let mut allowed = wanted;
-        let _ = self.reply_bytes_left.fetch_update(SeqCst, SeqCst, |left| {
+        let _ = self.reply_bytes_left.try_update(SeqCst, SeqCst, |left| {
             if left == u64::MAX {
                 return None;
             }

@@ -85,7 +85,7 @@ impl Value {
     /// The value of `key` in a map, or in one that is written as a flat array.
     #[must_use]
     pub fn field(&self, key: &str) -> Option<&Self> {
-        Some(&self.items().chunks_exact(2).find(|pair| pair[0].as_str() == key)?[1])
+        Some(&self.items().as_chunks::<2>().0.iter().find(|pair| pair[0].as_str() == key)?[1])
     }
 
     /// The number.

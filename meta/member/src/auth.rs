@@ -4,7 +4,7 @@
 use std::fmt;
 
 use codis_service::hex::hex;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 use subtle::ConstantTimeEq;
 use tonic::metadata::{Ascii, MetadataValue};

@@ -20,7 +20,7 @@ pub fn digest(text: &[u8]) -> Option<Digest> {
     }
     let digit = |byte: u8| (byte as char).to_digit(16);
     let mut digest = Digest::default();
-    for (byte, pair) in digest.iter_mut().zip(text.chunks_exact(2)) {
+    for (byte, pair) in digest.iter_mut().zip(text.as_chunks::<2>().0) {
         *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
     }
     Some(digest)

@@ -42,11 +42,10 @@ fn members_proxies_and_operators_work_together_over_tls() {
     let mut client = proxy.client();
     eventually("the proxy serves", || client.run("SET a b") == Value::ok());
     // This includes the leader, so the other members elect a new one over TLS connections.
-    for member in 0..3 {
-        group.members[member].kill();
-        let gid = 10 + member;
+    for (gid, member) in (10..).zip(&mut group.members) {
+        member.kill();
         admin.run(&format!("group create --gid {gid}"));
-        group.members[member].restart();
+        member.restart();
     }
     admin.run("slots offline --beg 0 --end 1023 --confirm");
     eventually("the proxy follows", || client.run("GET a").error().is_some());

@@ -4,7 +4,7 @@ use crate::authority::{Authority, Identity};
 use crate::cluster::Cluster;
 use codis_testbed::{Redis, RedisOptions, encode, eventually, free_port};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{default_provider, kx_group};
+use rustls::crypto::ring::kx_group;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -47,7 +47,12 @@ struct Encrypted(StreamOwned<ClientConnection, TcpStream>);
 
 impl Encrypted {
     fn connect(port: u16, authority: &Authority, shown: Option<&Identity>) -> Self {
-        Self::connect_with(port, authority, shown, default_provider())
+        Self::connect_with(
+            port,
+            authority,
+            shown,
+            CryptoProvider::clone(&codis_service::tls::provider()),
+        )
     }
 
     fn connect_with(
@@ -163,7 +168,10 @@ fn an_expensive_key_exchange_is_used_only_if_the_client_supports_no_other() {
     let secured = Secured::start("", "");
     let [expensive, cheap] = [kx_group::SECP384R1, kx_group::SECP256R1];
     for (supported, used) in [(vec![expensive, cheap], cheap), (vec![expensive], expensive)] {
-        let provider = CryptoProvider { kx_groups: supported, ..default_provider() };
+        let provider = CryptoProvider {
+            kx_groups: supported,
+            ..CryptoProvider::clone(&codis_service::tls::provider())
+        };
         let (port, authority) = (secured.port, &secured.authority);
         let mut client = Encrypted::connect_with(port, authority, None, provider);
         assert_eq!(client.ask(&["PING"], 7), b"+PONG\r\n");

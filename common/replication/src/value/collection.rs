@@ -65,7 +65,7 @@ impl Collection {
         };
         if self == Self::Zset {
             // Read as member and score, but written as score and member.
-            items.chunks_exact_mut(2).for_each(<[Vec<u8>]>::reverse);
+            items.as_chunks_mut::<2>().0.iter_mut().for_each(|pair| pair.reverse());
         }
         [command.into(), key.to_vec()].into_iter().chain(items).collect()
     }

@@ -189,6 +189,7 @@ pub fn written(files: &[&str]) -> Written {
 
 /// The cryptography provider for all TLS connections.
 #[must_use]
+#[expect(deprecated, reason = "its successor, AWS-LC, would add a large C library to each build")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

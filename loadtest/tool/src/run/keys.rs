@@ -71,7 +71,7 @@ enum Choice {
 struct Random<'a>(&'a mut fastrand::Rng);
 
 impl rand::TryRng for Random<'_> {
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
         Ok(self.0.u32(..))

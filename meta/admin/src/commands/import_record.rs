@@ -1,6 +1,5 @@
 //! Keeps the record of an import or a restore in the metadata group, see [`codis_state::imports`].
 
-use std::convert::Infallible;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
@@ -83,7 +82,7 @@ impl ImportRecord {
     }
 
     /// Renews the record until it is refused. The work goes on while the group does not answer.
-    async fn renew(&mut self, progress: &Progress) -> Result<Infallible, ClientError> {
+    async fn renew(&mut self, progress: &Progress) -> Result<!, ClientError> {
         loop {
             sleep(RENEW_EVERY).await;
             match self.send(Step::Renew, Some(progress.seen().keys)).await {

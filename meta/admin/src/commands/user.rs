@@ -88,7 +88,7 @@ pub(crate) fn with_marked_rules(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
-fn unmarked(text: &str) -> Result<String, std::convert::Infallible> {
+fn unmarked(text: &str) -> Result<String, !> {
     Ok(text.trim_start_matches(RULE_MARK).to_owned())
 }
 

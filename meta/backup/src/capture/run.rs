@@ -12,7 +12,6 @@ use codis_proto::meta::v1 as pb;
 use codis_service::clock;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -69,7 +68,7 @@ pub(super) struct Run {
 /// A series that is being written. Dropping this ends it.
 pub(super) struct Running {
     pub(super) run: Arc<Run>,
-    tasks: JoinSet<Result<Infallible>>,
+    tasks: JoinSet<Result<!>>,
 }
 
 impl Running {
@@ -294,10 +293,7 @@ impl Run {
 
     /// Keeps a track for each group. A continuous series also has those without slots, so that it
     /// has no gap when they get some.
-    async fn keep_tracks(
-        self: Arc<Self>,
-        mut streams: BTreeMap<u32, Stream>,
-    ) -> Result<Infallible> {
+    async fn keep_tracks(self: Arc<Self>, mut streams: BTreeMap<u32, Stream>) -> Result<!> {
         let (mut tracks, mut kept) = (JoinSet::new(), BTreeSet::new());
         let mut open = (0, Instant::now());
         loop {
@@ -338,7 +334,7 @@ impl Run {
         }
     }
 
-    async fn make_marks(self: Arc<Self>) -> Result<Infallible> {
+    async fn make_marks(self: Arc<Self>) -> Result<!> {
         let mut unagreed_since = None;
         loop {
             while self.work().groups_left > 0 {
@@ -385,7 +381,7 @@ impl Run {
     }
 
     /// Fails if somebody deletes files of the series.
-    async fn watch_files(self: Arc<Self>) -> Result<Infallible> {
+    async fn watch_files(self: Arc<Self>) -> Result<!> {
         loop {
             let segments = u32::try_from(self.log.lock().number()).unwrap_or(u32::MAX);
             sleep(CHECK_EVERY + CHECK_PAUSE_PER_SEGMENT * segments).await;

@@ -11,7 +11,6 @@ use codis_conventions::info::Position;
 use codis_conventions::reserved::{WAIT_KEY, is_reserved};
 use codis_replication::{Command, CommandStream, Writes};
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -149,7 +148,7 @@ impl Stream {
         Ok(())
     }
 
-    pub(super) async fn pump(mut self, run: &Run, group: u32) -> Result<Infallible> {
+    pub(super) async fn pump(mut self, run: &Run, group: u32) -> Result<!> {
         // The time spent waiting for room, less the time since then that had room.
         let mut delay = Duration::ZERO;
         let behind = || BackupError::Behind { url: run.store.url("") };

@@ -10,7 +10,6 @@ use super::stream::Stream;
 use crate::format::{Flush, Track};
 use crate::{BackupError, Kind, Result, moment};
 use codis_conventions::info::{Position, Replication};
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -102,7 +101,7 @@ struct TrackKeeper<'a> {
 }
 
 impl TrackKeeper<'_> {
-    async fn follow(&mut self) -> Result<Infallible> {
+    async fn follow(&mut self) -> Result<!> {
         let (run, group, product) = (self.run, self.group, &*self.run.shared.product);
         let track = run.log.lock().complete(group).cloned();
         let continues = |early: &Stream| {
@@ -141,20 +140,20 @@ impl TrackKeeper<'_> {
         self.begin().await
     }
 
-    async fn go_on(&self, stream: Stream) -> Result<Infallible> {
+    async fn go_on(&self, stream: Stream) -> Result<!> {
         self.run.change_log(|log| log.switch(self.group, stream.id(), stream.offset));
         self.run.troubled(self.group, None);
         stream.pump(self.run, self.group).await
     }
 
-    async fn begin(&mut self) -> Result<Infallible> {
+    async fn begin(&mut self) -> Result<!> {
         let (run, (turn, ended)) = (self.run, oneshot::channel());
         let held = run.take_turn(ended).await;
         tokio::join!(held, self.begin_in(turn)).1
     }
 
     /// Drops `turn` when the snapshot is stored.
-    async fn begin_in(&mut self, turn: oneshot::Sender<()>) -> Result<Infallible> {
+    async fn begin_in(&mut self, turn: oneshot::Sender<()>) -> Result<!> {
         let (run, group, product) = (self.run, self.group, &*self.run.shared.product);
         run.admit_snapshot().await?;
         let view = run.shared.view();
@@ -185,7 +184,7 @@ impl TrackKeeper<'_> {
             };
             let layout = product.view(true).await?.layout;
             let is_steady = layout.serves_like(&view.layout);
-            begun.store(run, group, Some(layout).filter(|_| leaves_copies_out && is_steady)).await
+            begun.store(run, group, (leaves_copies_out && is_steady).then_some(layout)).await
         };
         let mut pump = pin!(stream.pump(run, group));
         let snapshot = tokio::select! {

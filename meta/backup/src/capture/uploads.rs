@@ -7,7 +7,6 @@ use crate::{BackupError, Kind, Result};
 use bytes::Bytes;
 use codis_proto::meta::v1 as pb;
 use futures_util::stream::{self, StreamExt as _};
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -38,14 +37,14 @@ struct Packed {
     reach: Reach,
 }
 
-pub(super) fn start(run: &Arc<Run>, tasks: &mut JoinSet<Result<Infallible>>) {
+pub(super) fn start(run: &Arc<Run>, tasks: &mut JoinSet<Result<!>>) {
     let (packed, unstored) = mpsc::unbounded_channel();
     tasks.spawn(pack(Arc::clone(run), packed));
     tasks.spawn(store(Arc::clone(run), unstored));
 }
 
 /// Compresses each segment at once, so that more of them can wait.
-async fn pack(run: Arc<Run>, packed: mpsc::UnboundedSender<Packed>) -> Result<Infallible> {
+async fn pack(run: Arc<Run>, packed: mpsc::UnboundedSender<Packed>) -> Result<!> {
     loop {
         let next = run.log.lock().take();
         let Some((name, segment)) = next else {
@@ -86,7 +85,7 @@ async fn put_segment(run: &Run, Packed { file, bytes, reach }: Packed) -> Result
     Ok(reach)
 }
 
-async fn store(run: Arc<Run>, mut unstored: mpsc::UnboundedReceiver<Packed>) -> Result<Infallible> {
+async fn store(run: Arc<Run>, mut unstored: mpsc::UnboundedReceiver<Packed>) -> Result<!> {
     let run = &*run;
     // Readers accept a hole in a log only after an end, so the first end precedes all the rest.
     let Some(first) = unstored.recv().await else { return pending().await };

@@ -49,7 +49,8 @@ fn with_default(
 impl Bucket {
     pub(super) fn new(name: &str, prefix: &str, retries: Retries) -> Result<Self, String> {
         // It fails if there is a provider already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = rustls::crypto::CryptoProvider::clone(&codis_service::tls::provider())
+            .install_default();
         let retry = RetryConfig { max_retries: 0, ..Default::default() };
         let mut builder = AmazonS3Builder::from_env().with_bucket_name(name).with_retry(retry);
         builder = with_default(builder, TIMEOUT);

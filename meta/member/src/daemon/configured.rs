@@ -117,7 +117,7 @@ fn tls(config: &MetaConfig) -> Result<Option<Tls>, String> {
 }
 
 fn standby(config: &MetaConfig) -> Result<StandbyAccess, String> {
-    let ca = Some(Path::new(&config.standby_tls_ca)).filter(|_| !config.standby_tls_ca.is_empty());
+    let ca = (!config.standby_tls_ca.is_empty()).then(|| Path::new(&config.standby_tls_ca));
     let trust = ca.map(|path| Reloaded::trust("standby_tls_ca", path)).transpose();
     // Servers trust the authority of the certificate with which the member logs in there.
     let files = match config.backend_tls && !config.backend_tls_certificate.is_empty() {

@@ -62,7 +62,6 @@ mod viewer;
 mod votes;
 
 pub(crate) use codis_raft::node::refused;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use codis_proto::DESCRIPTORS;
@@ -149,11 +148,11 @@ pub async fn serve(
     let ended = async {
         match tls {
             None => {
-                let incoming = incoming.map(Ok::<_, Infallible>);
+                let incoming = incoming.map(Ok::<_, !>);
                 router.serve_with_incoming_shutdown(incoming, until_closed).await
             }
             Some(tls) => {
-                let incoming = tls.accept(incoming).map(Ok::<_, Infallible>);
+                let incoming = tls.accept(incoming).map(Ok::<_, !>);
                 router.serve_with_incoming_shutdown(incoming, until_closed).await
             }
         }

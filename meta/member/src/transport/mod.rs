@@ -169,7 +169,6 @@ impl Peers {
     }
 
     /// Where a running member sends its messages.
-    #[must_use]
     pub fn outbox(&self) -> Outbox {
         let peers = self.clone();
         Box::new(move |envelope| peers.send(&envelope))

@@ -210,7 +210,7 @@ async fn pages_are_served_over_tls_to_http_1_clients() {
     let member = Member::alone_with(Options { tls: Some(tls), ..Options::default() }).await;
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(&cert).expect("our own")).expect("sound");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = codis_service::tls::provider();
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("known versions")

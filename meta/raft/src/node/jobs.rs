@@ -91,7 +91,7 @@ impl Node {
         }
     }
 
-    async fn repeat<J: Job>(&self, job: &mut J, term: u64) -> std::convert::Infallible {
+    async fn repeat<J: Job>(&self, job: &mut J, term: u64) -> ! {
         let (mut standing, mut backoff) = (self.standing(), J::BACKOFF);
         loop {
             let applied = standing.borrow().applied;

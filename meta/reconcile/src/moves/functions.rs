@@ -72,7 +72,7 @@ async fn libraries<C: Connection>(link: &mut Link<C>) -> Result<Option<Vec<Libra
 pub(crate) fn library(about: Value) -> Option<Library> {
     let about = about.into_items()?;
     let find = |name: &str| {
-        let mut pairs = about.chunks_exact(2);
+        let mut pairs = about.as_chunks::<2>().0.iter();
         let pair = pairs.find(|pair| pair[0].text() == Some(name))?;
         pair[1].bytes().map(<[u8]>::to_vec)
     };

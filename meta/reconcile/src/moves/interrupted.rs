@@ -75,7 +75,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         for marks in
             link.ask(questions.collect(), CALL_MAX).await?.into_iter().map(Value::into_texts)
         {
-            let named = marks.chunks_exact(2).filter_map(|mark| slots_of(&mark[0], &mark[1]));
+            let named =
+                marks.as_chunks::<2>().0.iter().filter_map(|mark| slots_of(&mark[0], &mark[1]));
             marked.extend(named.flatten());
         }
         let unknown = move |state: &pb::State| {

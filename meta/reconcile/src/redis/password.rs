@@ -55,7 +55,7 @@ impl Logins {
         };
         let user = user.into_items().unwrap_or_default();
         let field = |name: &str| {
-            let pair = user.chunks_exact(2).find(|pair| pair[0].text() == Some(name))?;
+            let pair = user.as_chunks::<2>().0.iter().find(|pair| pair[0].text() == Some(name))?;
             Some(pair[1].clone().into_texts())
         };
         Ok(Self {
@@ -63,7 +63,9 @@ impl Logins {
             is_open: field("flags").is_some_and(|flags| flags.iter().any(|flag| flag == "nopass")),
             is_off: field("flags").is_some_and(|flags| flags.iter().any(|flag| flag == "off")),
             is_restricted: user
-                .chunks_exact(2)
+                .as_chunks::<2>()
+                .0
+                .iter()
                 .any(|pair| pair[0].text() == Some("commands") && pair[1].text() != Some("+@all")),
             passwords: field("passwords"),
             has_acl_file: value(acl_file).is_some_and(|path| !path.is_empty()),

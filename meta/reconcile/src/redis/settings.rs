@@ -263,7 +263,7 @@ pub(crate) fn is_user_on(reply: &Value) -> Option<bool> {
 /// Whether a list in the reply to ACL GETUSER has this item.
 pub(crate) fn user_has(reply: &Value, list: &str, item: &str) -> bool {
     let Value::Array(fields) = reply else { return false };
-    fields.chunks_exact(2).any(|pair| match pair {
+    fields.as_chunks::<2>().0.iter().any(|pair| match pair {
         [name, Value::Array(items)] if name.text() == Some(list) => {
             items.iter().any(|one| one.text() == Some(item))
         }

@@ -4,7 +4,6 @@
 //! the same history, so they need no snapshot.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use codis_problems::{Reason, reason};
@@ -71,7 +70,7 @@ pub(super) async fn follow(
 }
 
 /// Records the servers for reads, and the layout that they have reached.
-pub(super) async fn serve(keeper: &Keeper) -> Result<Infallible, Lost> {
+pub(super) async fn serve(keeper: &Keeper) -> Result<!, Lost> {
     let (mirror, mut answered) = (&keeper.upstream.mirror, keeper.upstream.answered.subscribe());
     loop {
         answered.mark_unchanged();

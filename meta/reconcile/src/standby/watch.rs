@@ -3,7 +3,6 @@
 //! Between the rounds of polls, a server is asked for its INFO whenever it can have got more.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +56,7 @@ pub(super) fn position_of(seen: &Observation) -> Option<StreamPosition> {
 }
 
 /// Keeps a task running for each server.
-pub(super) async fn all(keeper: &Arc<Keeper>) -> Result<Infallible, Lost> {
+pub(super) async fn all(keeper: &Arc<Keeper>) -> Result<!, Lost> {
     let servers = |state: &pb::State| {
         let of = |group: &pb::Group| {
             Vec::from_iter(group.servers.iter().map(|it| (it.address.clone(), group.id)))
@@ -124,7 +123,7 @@ impl Watcher {
         servers_of(state, self.group).iter().find(|server| server.address == self.address)
     }
 
-    async fn watch(&self) -> Result<Infallible, Stop> {
+    async fn watch(&self) -> Result<!, Stop> {
         let Keeper { context, upstream, .. } = &*self.keeper;
         let first = inquiry::poll(&context.servers, &self.address).await?;
         first.marks.ok_or(if first.is_loading() { Stop::Loading } else { Stop::Hidden })?;

@@ -664,10 +664,7 @@ impl Masters for ModelServers {
         .await
     }
 
-    async fn reconnect(
-        &self,
-        ProcessAt { address: _, .. }: ProcessAt<'_>,
-    ) -> Result<(), ServerError> {
+    async fn reconnect(&self, _: ProcessAt<'_>) -> Result<(), ServerError> {
         Ok(())
     }
 

@@ -1,7 +1,6 @@
 //! Asks the primary for its groups, and writes what it sends into the journal.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -117,7 +116,7 @@ struct Link {
 }
 
 /// Keeps the link up until the standby is being promoted.
-pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
+pub(super) async fn run(session: Arc<Session>) -> Result<!> {
     let (requests, serial, generation, mark, clock, finishing) = Default::default();
     let mut link = Link {
         session: Arc::clone(&session),
@@ -153,7 +152,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
 }
 
 impl Link {
-    async fn follow(&mut self) -> Result<Infallible> {
+    async fn follow(&mut self) -> Result<!> {
         let context = Arc::clone(&self.session.context);
         let Greeted { address, mut client, site } = context.greet_peer().await?;
         if context.pairing().hands_over || !messages::is_in_step(&context.state(), &site) {

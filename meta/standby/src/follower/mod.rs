@@ -22,7 +22,6 @@ mod release;
 mod status;
 mod upkeep;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,7 +81,7 @@ async fn lead(context: &Arc<Context>) -> Result<()> {
     context.seen.lock().session = Arc::downgrade(&session);
     let _offered = Offered(context);
     context.servers.set_upstream(Some(Arc::clone(&session.upstream) as _));
-    let mut tasks = JoinSet::<Result<Infallible>>::new();
+    let mut tasks = JoinSet::<Result<!>>::new();
     tasks.spawn(link::run(Arc::clone(&session)));
     tasks.spawn(release::run(Arc::clone(&session)));
     tasks.spawn(release::return_to_holder(Arc::clone(&session)));

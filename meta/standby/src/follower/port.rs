@@ -3,7 +3,6 @@
 //! It sends nothing but the primary's bytes, because every byte counts for the offset. So a server
 //! times out while the link is cut, and connects again.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -92,7 +91,7 @@ struct Replica {
     position: StreamPosition,
 }
 
-pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
+pub(super) async fn run(session: Arc<Session>) -> Result<!> {
     let (mut connections, turns) = (JoinSet::new(), Arc::new(Semaphore::new(HANDSHAKES_MAX)));
     loop {
         while connections.try_join_next().is_some() {}
@@ -119,7 +118,7 @@ pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
     }
 }
 
-async fn note_link(session: &Session, address: String) -> Infallible {
+async fn note_link(session: &Session, address: String) -> ! {
     loop {
         session.model().linked.insert(address.clone(), Instant::now());
         sleep(NOTE_EVERY).await;

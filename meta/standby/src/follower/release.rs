@@ -1,6 +1,5 @@
 //! Releases each moment that the journal has completely: to the disk, the state, and the servers.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -27,7 +26,7 @@ const UNREACHED_MAX: usize = 64;
 const HOLDER_AFTER: Duration = Duration::from_secs(1);
 
 /// Makes the holder of the released moment the leader, if servers lack what only its journal has.
-pub(super) async fn return_to_holder(session: Arc<Session>) -> Result<Infallible> {
+pub(super) async fn return_to_holder(session: Arc<Session>) -> Result<!> {
     let (context, mut was_needed) = (&session.context, false);
     loop {
         sleep(HOLDER_AFTER).await;
@@ -46,7 +45,7 @@ pub(super) async fn return_to_holder(session: Arc<Session>) -> Result<Infallible
     }
 }
 
-pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
+pub(super) async fn run(session: Arc<Session>) -> Result<!> {
     let (context, mut received) = (&session.context, session.received.subscribe());
     let (mut last, mut after) = (None::<Mark>, context.pairing().releases);
     loop {

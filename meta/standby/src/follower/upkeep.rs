@@ -1,6 +1,5 @@
 //! Deletes the files of the journal that no server needs, and gets the snapshots that one does.
 
-use std::convert::Infallible;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,7 +26,7 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_secs(2);
 /// How much of a group's stream is kept for a server that is not in step, while the disk has room.
 const ABSENT_BYTES: u64 = 1 << 30;
 
-pub(super) async fn run(session: Arc<Session>) -> Result<Infallible> {
+pub(super) async fn run(session: Arc<Session>) -> Result<!> {
     let mut chores = JoinSet::new();
     loop {
         let state = session.context.state();

@@ -1,7 +1,6 @@
 //! One stream to the standby: the groups that it asks for, the marks, the scripts and heartbeats.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -192,7 +191,7 @@ impl Feed {
         at.saturating_duration_since(self.began).as_millis() as u64
     }
 
-    async fn send_heartbeats(&self) -> Infallible {
+    async fn send_heartbeats(&self) -> ! {
         let mut library = scripts::Peer::new(u64::MAX - 1);
         loop {
             let state = self.context.state();
@@ -213,7 +212,7 @@ impl Feed {
         }
     }
 
-    async fn send_marks(&self) -> Infallible {
+    async fn send_marks(&self) -> ! {
         let mut last: Option<(pb::Layout, Arc<pb::State>)> = None;
         let mut before = self.context.state();
         let has_yielded = |state: &pb::State| {
@@ -249,7 +248,7 @@ impl Feed {
                 self.send(What::Mark(mark)).await;
                 last = Some((layout, Arc::clone(&after)));
                 if is_last {
-                    return std::future::pending().await;
+                    std::future::pending::<()>().await;
                 }
             }
             before = after;

@@ -1,6 +1,5 @@
 //! Answers the standby's request for one group from a recording.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use codis_backup::BackupError;
@@ -75,7 +74,7 @@ impl<'a> Sender<'a> {
         Ok((master, info))
     }
 
-    async fn send(&self) -> Result<Infallible> {
+    async fn send(&self) -> Result<!> {
         let turn =
             self.want.copy.as_ref().and_then(|_| self.feed.snapshot_turns.try_acquire().ok());
         let master = self.connect().await?;
@@ -239,11 +238,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    async fn send_writes(
-        &self,
-        recording: &Recording,
-        after: &StreamPosition,
-    ) -> Result<Infallible> {
+    async fn send_writes(&self, recording: &Recording, after: &StreamPosition) -> Result<!> {
         let (group, mut end) = (self.want.group, after.clone());
         loop {
             let take = |Contents { writes, trouble, .. }: &Contents| {

@@ -3,7 +3,6 @@
 //! A recording needs no link to the standby, and follows failovers. Servers do not wait for it: if
 //! the spool is full, it leaves the master, and later goes on from the backlog.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -260,7 +259,7 @@ impl Recording {
     }
 
     /// Goes on after each error, until the master cannot continue the stream.
-    async fn follow_masters(&self, mut error: StandbyError) -> Result<Infallible> {
+    async fn follow_masters(&self, mut error: StandbyError) -> Result<!> {
         let (context, group, mut was_full) = (&self.context, self.group, false);
         loop {
             let is_full = matches!(error, StandbyError::SpoolFull(_));
@@ -300,7 +299,7 @@ impl Recording {
     }
 
     /// Reads the stream of a master that `state` has.
-    async fn read_from(&self, state: &pb::State, master: Attached) -> Result<Infallible> {
+    async fn read_from(&self, state: &pb::State, master: Attached) -> Result<!> {
         let group = self.group;
         tokio::select! {
             failed = self.read_writes(master) => failed,
@@ -310,10 +309,7 @@ impl Recording {
         }
     }
 
-    async fn read_writes(
-        &self,
-        Attached { address, mut follower }: Attached,
-    ) -> Result<Infallible> {
+    async fn read_writes(&self, Attached { address, mut follower }: Attached) -> Result<!> {
         let failed = |why: &dyn ToString| BackupError::Server {
             address: address.clone(),
             why: why.to_string(),

@@ -85,7 +85,7 @@ impl<'a> Iterator for Elements<'a> {
 /// The value of a map's field. In RESP2 a map is an array of alternating names and values.
 pub fn field<'a>(map: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let elements: Vec<&[u8]> = elements(map)?.collect();
-    let pair = elements.chunks_exact(2).find(|pair| word(pair[0]) == Some(name))?;
+    let pair = elements.as_chunks::<2>().0.iter().find(|pair| word(pair[0]) == Some(name))?;
     Some(pair[1])
 }
 

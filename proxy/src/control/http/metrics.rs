@@ -14,8 +14,8 @@ use super::super::{CODIS_VERSION, REDIS_COMPATIBLE_VERSION};
 use axum::extract;
 use axum::response::{IntoResponse, Response};
 use codis_dataplane::stats::{
-    BackendMetrics, CommandStats, HISTOGRAM_BUCKETS, Histogram, Kind, Metric, PubsubStats,
-    ShardMetrics, ShardStats, UserMetrics,
+    BackendMetrics, CommandStats, Histogram, Kind, Metric, PubsubStats, ShardMetrics, ShardStats,
+    UserMetrics,
 };
 use codis_dataplane::topology::SlotState;
 use codis_member::load;
@@ -261,8 +261,8 @@ fn servers(page: &mut Page, snapshot: &Snapshot) {
 fn histogram(page: &mut Page, name: &str, label: (&str, &str), histogram: &Histogram) {
     let bucket_name = format!("{name}_bucket");
     let mut below = 0;
-    for i in 0..HISTOGRAM_BUCKETS {
-        below += histogram.counts[i];
+    for (i, count) in histogram.counts.iter().enumerate() {
+        below += count;
         let bound = Histogram::bound_us(i);
         let bound = bound.map_or("+Inf".to_owned(), |us| (us as f64 / 1e6).to_string());
         page.sample(&bucket_name, &[label, ("le", &bound)], below);

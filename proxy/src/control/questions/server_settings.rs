@@ -46,7 +46,11 @@ impl Shown {
             })?;
             let words: Vec<String> =
                 words.map(|it| text(read::text(it).unwrap_or_default())).collect();
-            let pairs = words.chunks_exact(2).map(|it| (it[0].to_ascii_lowercase(), it[1].clone()));
+            let pairs = words
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .map(|it| (it[0].to_ascii_lowercase(), it[1].clone()));
             Ok((master, pairs.filter(|(name, _)| !is_secret(name)).collect()))
         };
         all.into_iter().map(read).collect::<Result<_, _>>().map(Self)

@@ -26,8 +26,9 @@ fn list_request(pattern: &str) -> [&str; 5] {
 fn parse(list: Value) -> Vec<Library> {
     let library = |entry: Value| {
         let entry = entry.into_list();
-        let field =
-            |name| Some(&entry.chunks_exact(2).find(|pair| pair[0].text() == Some(name))?[1]);
+        let field = |name| {
+            Some(&entry.as_chunks::<2>().0.iter().find(|pair| pair[0].text() == Some(name))?[1])
+        };
         let functions = field("functions")?.clone().into_list().into_iter();
         let names = functions.filter_map(|function| function.into_fields().remove("name"));
         Some(Library {

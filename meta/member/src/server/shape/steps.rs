@@ -76,7 +76,7 @@ fn dead_server(world: &World<'_>, wait: &Problem) -> Option<Problem> {
     let Subject { gid: group, server, .. } = wait.subject.as_ref()?;
     let server = match Code::AwaitsMaster.is_of(wait) {
         true => &world.data.groups.get(group)?.servers.first()?.address,
-        false => Some(server).filter(|_| Code::AwaitsReplica.is_of(wait))?,
+        false => Code::AwaitsReplica.is_of(wait).then_some(server)?,
     };
     world.down_ms(server).map(|_| problem!(AwaitsDeadServer { server, group }))
 }

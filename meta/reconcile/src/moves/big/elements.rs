@@ -256,17 +256,16 @@ impl Elements {
     /// Removes popped members at one end of a sorted set, given the members that are there now.
     fn cut(&self, key: &[u8], end: &str, again: &[Vec<u8>], found: Value) -> Option<Request> {
         let found = strings(found)?;
-        let mut pairs: Vec<&[Vec<u8>]> = found.chunks_exact(2).collect();
+        let mut pairs = Vec::from_iter(found.as_chunks().0);
         if end == "last" {
             pairs.reverse();
         }
         // Elements that were written to since may be new. They are read again, so removing them
         // does no harm. What lies between them may have been popped.
-        let is_old =
-            |pair: &&[Vec<u8>]| !self.written.contains(&pair[0]) && !again.contains(&pair[0]);
-        let old = pairs.into_iter().find(is_old)?;
+        let is_old = |member: &Vec<u8>| !self.written.contains(member) && !again.contains(member);
+        let [member, score] = pairs.into_iter().find(|[member, _]| is_old(member))?;
         let mut cut = request(&["EVAL", CUT, "1"]);
-        cut.extend([key.to_vec(), end.into(), old[1].clone(), old[0].clone()]);
+        cut.extend([key.to_vec(), end.into(), score.clone(), member.clone()]);
         Some(cut)
     }
 

@@ -137,8 +137,9 @@ impl Stream {
 /// which does not count them.
 fn set_counter(key: &[u8], group: Value) -> Option<Request> {
     let facts = group.into_items()?;
-    let fact =
-        |name| facts.chunks_exact(2).find(|pair| pair[0].text() == Some(name)).map(|it| &it[1]);
+    let fact = |name| {
+        facts.as_chunks::<2>().0.iter().find(|pair| pair[0].text() == Some(name)).map(|it| &it[1])
+    };
     let read = fact("entries-read")?.integer().unwrap_or(-1).to_string();
     let (name, id) = (fact("name")?.bytes()?, fact("last-delivered-id")?.bytes()?);
     let group = vec![key.to_vec(), name.to_vec(), id.to_vec()];

@@ -4,8 +4,6 @@
 //! per message. The service itself does all checks. An error is `{"error", "code", "refusal",
 //! "problem"}`, as printed by `codis-admin --json`.
 
-use std::convert::Infallible;
-
 use axum::body::{Body, to_bytes};
 use axum::extract::{Path, Request, State};
 use axum::http::uri::PathAndQuery;
@@ -82,7 +80,7 @@ async fn begin(
     let mut client = Grpc::new(service)
         .max_decoding_message_size(ANSWER_BYTES_MAX)
         .max_encoding_message_size(ANSWER_BYTES_MAX);
-    client.ready().await.map_err(|never: Infallible| Status::internal(never.to_string()))?;
+    let Ok(()) = client.ready().await;
     let codec = Messages(method.output());
     let answers = client.server_streaming(tonic::Request::new(request), path, codec).await?;
     Ok((method.is_server_streaming(), answers.into_inner()))
@@ -149,7 +147,7 @@ fn lines(answers: Streaming<DynamicMessage>) -> Response {
     let lines = answers.map(|answer| {
         let line = answer.and_then(|answer| to_json(&answer));
         let line = line.unwrap_or_else(|status| error(status).1);
-        Ok::<_, Infallible>(format!("{line}\n"))
+        Ok::<_, !>(format!("{line}\n"))
     });
     ([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
 }

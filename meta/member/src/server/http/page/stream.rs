@@ -1,7 +1,6 @@
 //! `GET /api/live`: sends the updates of [`live`](crate::server::live) to an open page, and to
 //! other members.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -50,7 +49,7 @@ impl Page {
     }
 
     /// The next bytes, or none if the port is closing.
-    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
+    async fn next(mut self) -> Option<(Result<Bytes, !>, Self)> {
         if let Some(frame) = self.unfinished.take() {
             return Some((Ok(self.bytes_of(frame.details())), self));
         }

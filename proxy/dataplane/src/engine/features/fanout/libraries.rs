@@ -54,12 +54,13 @@ pub(super) fn own_stats(core: &Core, parts: &[Part]) -> Vec<Part> {
         let functions = read::elements(&list.reply)?.filter_map(|it| read::field(it, b"functions"));
         Some(functions.filter_map(read::elements).flatten().filter(|it| is_twin(it)).count() as i64)
     };
-    let of_any = parts.chunks_exact(2).find_map(|pair| twins(&pair[1])).or(core.twins_listed());
-    let own = |pair: &[Part]| {
+    let of_any =
+        parts.as_chunks::<2>().0.iter().find_map(|pair| twins(&pair[1])).or(core.twins_listed());
+    let own = |pair: &[Part; 2]| {
         let own = stats(&pair[0].reply, twins(&pair[1]).or(of_any));
         Part { group: pair[0].group, reply: own.unwrap_or_else(|| pair[0].reply.clone()) }
     };
-    parts.chunks_exact(2).map(own).collect()
+    parts.as_chunks::<2>().0.iter().map(own).collect()
 }
 
 /// A map of FUNCTION STATS. If the number of `twins` is unknown but one runs, all functions are

@@ -62,7 +62,7 @@ pub(super) fn merge(parts: &[Part], protocol: Protocol) -> Vec<u8> {
 
 fn map(reply: &[u8]) -> Option<Map<'_>> {
     let all: Vec<&[u8]> = read::map(reply)?.collect();
-    all.chunks_exact(2).map(|pair| Some((read::word(pair[0])?, pair[1]))).collect()
+    all.as_chunks::<2>().0.iter().map(|pair| Some((read::word(pair[0])?, pair[1]))).collect()
 }
 
 fn value<'a>(map: &Map<'a>, name: &[u8]) -> Option<&'a [u8]> {

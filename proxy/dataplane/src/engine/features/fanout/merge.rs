@@ -100,7 +100,8 @@ pub(super) fn channels_in(share: Share, reply: Vec<u8>) -> Vec<u8> {
     match elements.get(1).copied().and_then(read::integer) {
         None => elements.retain(|channel| is_in(share, channel)),
         Some(_) => {
-            let of_others = elements.chunks_exact_mut(2).filter(|pair| !is_in(share, pair[0]));
+            let of_others =
+                elements.as_chunks_mut::<2>().0.iter_mut().filter(|pair| !is_in(share, pair[0]));
             of_others.for_each(|pair| pair[1] = b":0\r\n");
         }
     }
@@ -219,7 +220,7 @@ fn running(parts: &[Part], protocol: Protocol) -> Option<Vec<u8>> {
 fn map(reply: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let elements: Vec<&[u8]> = read::elements(reply)?.collect();
     write::map(out, Protocol::Resp3, elements.len() / 2);
-    for pair in elements.chunks_exact(2) {
+    for pair in elements.as_chunks::<2>().0 {
         out.extend_from_slice(pair[0]);
         match pair[1] {
             b"$-1\r\n" | b"*-1\r\n" => write::null(out, Protocol::Resp3),

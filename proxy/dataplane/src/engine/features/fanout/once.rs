@@ -156,7 +156,7 @@ impl FanOuts {
     ) {
         let found = read::elements(reply).into_iter().flatten();
         let found: Vec<bool> = found.map(|exists| read::integer(exists) == Some(1)).collect();
-        let latest = numbers.clone().zip(found.chunks_exact(2)).filter(|(_, it)| it[0]).last();
+        let latest = numbers.clone().zip(found.as_chunks::<2>().0).filter(|(_, it)| it[0]).last();
         let last = numbers.end - 1;
         let receipts = match (&once.error, latest) {
             (None, latest) => {
