@@ -27,7 +27,7 @@ read -ra selected <<<"${CODIS_CLIENTS_PROGRAMS:-}"
 # Some programs import others, which must leave no files in the repository.
 export PYTHONDONTWRITEBYTECODE=1
 
-if [ "${2:-}" = quick ] && ! hint=$(scripts/need-node.sh 2>&1); then
+if [ "$*" = quick ] && ! hint=$(scripts/need-node.sh 2>&1); then
     echo "NOT TESTED: applications, because ${hint#error: }" >&2
     exit 0
 fi
