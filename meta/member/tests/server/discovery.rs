@@ -126,6 +126,15 @@ async fn proxies_are_found_by_dns() {
         assert_eq!(packet.name_servers.len(), usize::from(code != RCODE::Refused), "{name}");
     }
 
+    let mut twice = question("demo.codis", TYPE::A);
+    twice.extend_from_within(12..);
+    twice[5] = 2;
+    client.send(&twice).await.expect("sent");
+    let mut answer = [0; 512];
+    let len = client.recv(&mut answer).await.expect("an answer");
+    let packet = Packet::parse(&answer[..len]).expect("a message");
+    assert_eq!((packet.id(), packet.rcode()), (7, RCODE::FormatError));
+
     let mut stream = TcpStream::connect(address).await.expect("it listens on TCP, too");
     let question = question("demo.codis", TYPE::A);
     stream.write_u16(u16::try_from(question.len()).expect("short")).await.expect("sent");

@@ -27,7 +27,8 @@ use codis_service::unauthenticated::Acceptor;
 use parking_lot::Mutex;
 use simple_dns::rdata::{A, AAAA, NS, RData, SOA, SRV};
 use simple_dns::{
-    CLASS, Name, OPCODE, Packet, PacketFlag, QCLASS, QTYPE, RCODE, ResourceRecord, TYPE,
+    CLASS, Name, OPCODE, Packet, PacketFlag, QCLASS, QTYPE, RCODE, ResourceRecord, SimpleDnsError,
+    TYPE,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
@@ -209,7 +210,13 @@ impl Dns {
     /// The answer to a query, in at most `bytes_max` bytes. `None` for `bytes_max` means UDP, where
     /// the client states its limit. Returns `None` if the message is not a query.
     async fn answer(&self, question: &[u8], bytes_max: Option<usize>) -> Option<Vec<u8>> {
-        let question = Packet::parse(question).ok()?;
+        let header = [question.get(..4)?, &[0; 8]].concat();
+        let question = match Packet::parse(question) {
+            // Its id and flags without any section get FORMERR, as RFC 9619 asks.
+            Err(SimpleDnsError::TooManyQuestions) => Packet::parse(&header),
+            parsed => parsed,
+        };
+        let question = question.ok()?;
         if question.has_flags(PacketFlag::RESPONSE) {
             return None;
         }
