@@ -8,7 +8,7 @@ use codis_proto::meta::v1 as pb;
 use codis_service::names::is_name;
 use codis_state::barrier;
 use codis_state::settings::{self, Setting};
-use codis_state::version::V5;
+use codis_state::version::{V5, V6};
 
 use crate::server::{Observation, Polled};
 
@@ -139,10 +139,12 @@ impl Group {
     }
 
     /// Whether a replica that confirms writes may return to the master after it was cut off. The
-    /// command of a sync can arrive at any time, also after that sync has failed.
-    pub(crate) fn may_relink(&self) -> bool {
+    /// command of a sync can arrive at any time, also after that sync has failed. The `successor`
+    /// keeps what it confirms.
+    pub(crate) fn may_relink(&self, successor: &str) -> bool {
         let has_open_sync = |it: &pb::Server| it.sync.is_some() || !it.sync_failure.is_empty();
-        self.replicas.iter().any(|it| it.in_step && has_open_sync(it))
+        let confirms = |it: &pb::Server| it.in_step || self.version < V6;
+        self.replicas.iter().any(|it| it.address != successor && confirms(it) && has_open_sync(it))
     }
 
     pub(crate) fn has_server(&self, address: &str) -> bool {

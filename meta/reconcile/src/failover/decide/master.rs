@@ -133,7 +133,7 @@ fn unreachable(inputs: Inputs<'_>, refused: bool) -> Decided<Vec<Action>> {
     };
     // A proxy that has not reported it as silent may still write there.
     let has_users = votes.against(Duration::ZERO) + votes.idle < users;
-    let state = match has_users && !refused && (group.acks == 0 || group.may_relink()) {
+    let state = match has_users && !refused {
         true => Previous::InUse,
         false => Previous::Away,
     };
@@ -255,11 +255,11 @@ fn fail_over(inputs: Inputs<'_>, previous: Previous, reason: Reason) -> Decided<
             let quoted = word(successor);
             return Ok(vec![report!(inputs, FailoverWaits { successor, seconds, quoted })]);
         }
-        Previous::InUse => {
+        Previous::InUse if group.acks == 0 || group.may_relink(&successor.address) => {
             let none = pb::Loss { lag_ms: Some(0), ..pb::Loss::default() };
             successor.loss.get_or_insert(none).in_use = true;
         }
-        Previous::Away | Previous::Loading | Previous::Useless => {}
+        Previous::Away | Previous::InUse | Previous::Loading | Previous::Useless => {}
     }
     Ok(vec![replace(inputs, successor, reason)])
 }

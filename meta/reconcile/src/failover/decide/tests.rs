@@ -511,11 +511,16 @@ fn a_master_that_shuts_down_is_replaced_only_by_a_replica_with_all_its_writes() 
 }
 
 /// The failover of a group with `write_acks=2`, whose master is silent for one proxy. `other` is a
-/// replica that could not be cut off.
-fn fail_over_beside(other: pb::Server, proxies: usize) -> (Option<pb::Loss>, Vec<String>) {
-    let best = pb::Server { address: "best".into(), in_step: true, ..Default::default() };
+/// replica that could not be cut off. The last sync of the best one has failed.
+fn fail_over_beside(
+    other: pb::Server,
+    proxies: usize,
+    version: u32,
+) -> (Option<pb::Loss>, Vec<String>) {
+    let (address, sync_failure) = ("best".into(), "no answer".into());
+    let best = pb::Server { address, sync_failure, in_step: true, ..Default::default() };
     let (replicas, after) = (vec![best, other], Duration::from_secs(2));
-    let group = &Group { replicas, after, proxies, acks: 2, ..Group::default() };
+    let group = &Group { replicas, after, proxies, version, acks: 2, ..Group::default() };
     let failed = tokio::time::Instant::now();
     let mut facts = Facts::new(Default::default(), failed + 2 * after, 0);
     facts.add_cut(group, [("other".to_owned(), Reason::quote("it loads"))].into());
@@ -538,14 +543,15 @@ fn with_write_acks_a_master_is_in_use_if_a_delayed_sync_can_bring_a_replica_back
     let syncing = pb::Server { sync: Some(pb::Sync::default()), ..other.clone() };
     let failed = pb::Server { sync_failure: "no answer".into(), ..other.clone() };
     let new = pb::Server { in_step: false, ..syncing.clone() };
-    for (other, proxies, in_use) in [
-        (other, 2, false),
-        (syncing.clone(), 2, true),
-        (syncing, 1, false),
-        (failed, 2, true),
-        (new, 2, false),
+    for (other, proxies, version, in_use) in [
+        (other, 2, 6, false),
+        (syncing.clone(), 2, 6, true),
+        (syncing, 1, 6, false),
+        (failed, 2, 6, true),
+        (new.clone(), 2, 6, false),
+        (new, 2, 5, true),
     ] {
-        let (loss, compared) = fail_over_beside(other.clone(), proxies);
+        let (loss, compared) = fail_over_beside(other.clone(), proxies, version);
         assert_eq!(loss.map(|it| it.in_use), in_use.then_some(true), "{other:?} {proxies}");
         assert_eq!(compared, ["best"]);
     }
