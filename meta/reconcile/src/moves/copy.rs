@@ -37,7 +37,7 @@ use super::big::{Mirror, known};
 use super::destinations::Destinations;
 use super::exclusion::{Inside, Moment};
 use super::filling::Filled;
-use super::follow::KeyFollower;
+use super::follow::{Followers, KeyFollower};
 use super::foreign_counts::ForeignCounts;
 use super::keys::{Keys, Named};
 use super::link::{CALL_MAX, Link};
@@ -135,6 +135,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         mover: &'p Mover<'m, M, S, N>,
         (plan, moment): (&'p Plan, &'p Moment),
         destinations: Destinations,
+        followers: &Followers<N::Connection>,
     ) -> Result<Self, Trouble> {
         let mut source = mover.open(&plan.source).await?;
         if destinations.are_of_change() {
@@ -144,6 +145,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         }
         let filled = mover.filling.begin(destinations.pairs());
         let follower = mover.follow(&mut source).await?;
+        followers.add(&follower);
         // The stream shows an index that is created from now on.
         if let Some((_, reason)) = indexes::obstacles(&mut source, &destinations).await?.pop() {
             return Err(Trouble::Unfit(reason));
@@ -276,7 +278,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let filled =
             self.lanes.values_mut().filter(|lane| lane.foreign_counts.counts().next().is_some());
         let each = filled.map(|lane| mover.settle(&mut lane.link, rules, lane.place));
-        self.follower.alive_during(mover.net, join_all(each)).await.into_iter().collect()
+        join_all(each).await.into_iter().collect()
     }
 
     /// Moves the count of keys that do not belong to clients from the targets to the source, when

@@ -8,13 +8,16 @@
 //! is waiting for it any more.
 
 use std::pin::pin;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use codis_conventions::info::Replication;
 use codis_conventions::reserved::WAIT_KEY;
 use codis_problems::{Reason, reason};
 use codis_replication::{Command, LinkError, LinkEvent};
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, join_all, select};
+use futures_util::lock::Mutex as AsyncMutex;
+use parking_lot::Mutex;
 
 use super::link::{CALL_MAX, Link, log_in};
 use super::touched::{Touched, touched};
@@ -50,11 +53,54 @@ pub(super) const WAIT_MIN: Duration = Duration::from_micros(1);
 /// Longer arguments are skipped: they are values, which are read from the server when needed.
 const ARGUMENT_BYTES_MAX: u64 = 1 << 20;
 
+/// How often to check whether a follower must report to its server.
+const REPORT_PAUSE: Duration = Duration::from_millis(250);
+
 /// See the module documentation.
 pub(super) struct KeyFollower<C> {
-    follower: Follower<C>,
+    /// [`Followers`] uses it between two reads.
+    follower: Arc<AsyncMutex<Follower<C>>>,
     address: String,
     database: u32,
+    offset: u64,
+    received: u64,
+}
+
+/// The followers of one attempt. A server drops a replica that is silent for `repl-timeout`, and a
+/// copy may read nothing for many round trips.
+pub(super) struct Followers<C>(Mutex<Vec<Weak<AsyncMutex<Follower<C>>>>>);
+
+impl<C: Connection> Followers<C> {
+    pub(super) fn new() -> Self {
+        Self(Mutex::default())
+    }
+
+    /// Includes a follower until that is dropped.
+    pub(super) fn add(&self, one: &KeyFollower<C>) {
+        self.0.lock().push(Arc::downgrade(&one.follower));
+    }
+
+    /// Lets the followers report to their servers for as long as `work` takes.
+    pub(super) async fn alive_during<T>(
+        &self,
+        net: &impl Net,
+        work: impl Future<Output = T> + Unpin,
+    ) -> T {
+        match select(work, pin!(self.report(net))).await {
+            Either::Left((done, _)) => done,
+        }
+    }
+
+    async fn report(&self, net: &impl Net) -> ! {
+        loop {
+            net.sleep(REPORT_PAUSE).await;
+            // One that is being read reports by itself.
+            let idle = Vec::from_iter(
+                self.0.lock().iter().filter_map(|it| it.upgrade()?.try_lock_owned()),
+            );
+            join_all(idle.into_iter().map(|mut it| async move { it.keep_alive().await })).await;
+        }
+    }
 }
 
 async fn replication<C: Connection>(link: &mut Link<C>) -> Result<Replication, Trouble> {
@@ -117,7 +163,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             match Follower::resume(connections, position, timeouts).await {
                 Ok(mut follower) => {
                     follower.link.skip_arguments_above(ARGUMENT_BYTES_MAX);
-                    return Ok(KeyFollower { follower, address, database: 0 });
+                    let (offset, received) = offsets(&follower);
+                    let follower = Arc::new(AsyncMutex::new(follower));
+                    return Ok(KeyFollower { follower, address, database: 0, offset, received });
                 }
                 Err(FollowError::CannotResume) => {}
                 Err(FollowError::Link(LinkError::Refused { command, answer })) => {
@@ -154,35 +202,20 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 }
 
+/// See [`KeyFollower::offset`] and [`KeyFollower::received`].
+fn offsets<C>(Follower { link, .. }: &Follower<C>) -> (u64, u64) {
+    (link.offset(), link.received().expect("it has resumed, so it gets no snapshot"))
+}
+
 impl<C: Connection> KeyFollower<C> {
     /// The offset up to which the server's writes have been read.
     pub(super) fn offset(&self) -> u64 {
-        self.follower.link.offset()
+        self.offset
     }
 
     /// The offset up to which the server's writes have arrived. The last one may be incomplete.
     pub(super) fn received(&self) -> u64 {
-        self.follower.link.received().expect("it has resumed, so it gets no snapshot")
-    }
-
-    /// Keeps the server from dropping it while nothing is read for several round trips.
-    pub(super) async fn keep_alive(&mut self) {
-        self.follower.keep_alive().await;
-    }
-
-    /// The same for as long as `work` takes.
-    pub(super) async fn alive_during<T>(
-        &mut self,
-        net: &impl Net,
-        work: impl Future<Output = T>,
-    ) -> T {
-        let mut work = pin!(work);
-        loop {
-            let pause = self.follower.keep_alive().await.min(CALL_MAX);
-            if let Either::Left((done, _)) = select(&mut work, pin!(net.sleep(pause))).await {
-                return done;
-            }
-        }
+        self.received
     }
 
     /// Reads the available writes, or waits for some for at most `timeout`, and reports the keys
@@ -196,14 +229,15 @@ impl<C: Connection> KeyFollower<C> {
             address: self.address.clone(),
             why: reason!(InStream { reason: reason_of(error) }),
         };
-        let mut read = 0;
+        let (mut follower, mut read) = (self.follower.lock().await, 0);
         loop {
-            let count = self.follower.fill(timeout).await.map_err(away)?;
-            while let Some(event) = self.follower.link.next().map_err(|it| away(it.into()))? {
+            let count = follower.fill(timeout).await.map_err(away)?;
+            while let Some(event) = follower.link.next().map_err(|it| away(it.into()))? {
                 if let LinkEvent::Command(command) = event {
                     touched(&command, &mut self.database, |what| tell(&command, what));
                 }
             }
+            (self.offset, self.received) = offsets(&follower);
             read += count;
             if count < MORE_FROM || read >= READ_MAX {
                 return Ok(());

@@ -23,6 +23,7 @@ use super::backoff::Backoffs;
 use super::copy::Copying;
 use super::destinations::Destinations;
 use super::exclusion::Moment;
+use super::follow::Followers;
 use super::misplaced::{Misplaced, slots_of_scripts};
 use super::plan::{Placing, Plan};
 use super::trouble::Trouble;
@@ -103,7 +104,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 self.member.applied_beyond(applied, next.max(PAUSE)).await;
                 continue;
             }
-            let tried = self.try_to_place(&placing, &moment, full.take()).await;
+            let followers = Followers::new();
+            let attempt = Box::pin(self.try_to_place(&placing, &moment, full.take(), &followers));
+            let tried = followers.alive_during(self.net, attempt).await;
             placing.sources.iter().for_each(|plan| self.board.leave(plan.source.group));
             match tried {
                 Ok(()) => backoffs.reset(&()),
@@ -130,6 +133,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         placing: &Placing,
         moment: &Moment,
         full: Option<Reason>,
+        followers: &Followers<N::Connection>,
     ) -> Result<(), Trouble> {
         self.clear_destinations(placing, moment).await?;
         if !placing.copying && self.guard_copies(None).await? {
@@ -156,7 +160,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             if !destinations.are_here() {
                 self.board.enter(plan.source.group, &plan.source.address);
                 self.board.doing(plan.source.group, &reason!(CopyingForRules {}));
-                let mut copying = Copying::begin(self, (plan, moment), destinations).await?;
+                let mut copying =
+                    Copying::begin(self, (plan, moment), destinations, followers).await?;
                 copying.stop = Arc::clone(&stop);
                 copies.push(copying);
             }

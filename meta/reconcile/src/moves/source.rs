@@ -12,6 +12,7 @@ use pb::command::Change;
 use super::copy::Copying;
 use super::destinations::Destinations;
 use super::exclusion::Moment;
+use super::follow::Followers;
 use super::plan::{Phase, Plan, SlotMove};
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers, indexes};
@@ -77,7 +78,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// Moves slots, or records why they cannot move.
     async fn carry(&self, plan: &Plan, moment: &Moment, slots: &[SlotMove]) -> Result<(), Lost> {
         self.board.attempt(plan.source.group, self.net.now());
-        let carried = self.try_to_carry(plan, moment, slots).await;
+        let followers = Followers::new();
+        let attempt = Box::pin(self.try_to_carry(plan, moment, slots, &followers));
+        let carried = followers.alive_during(self.net, attempt).await;
         if let Err(trouble @ Trouble::Untracked(_)) = &carried {
             tracing::info!("slots are copied from the beginning: {trouble}");
         }
@@ -99,6 +102,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         plan: &Plan,
         moment: &Moment,
         slots: &[SlotMove],
+        followers: &Followers<N::Connection>,
     ) -> Result<(), Trouble> {
         // If the source cannot be followed, fail before anything has begun.
         let mut source = self.open(&plan.source).await?;
@@ -118,8 +122,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             return Ok(());
         }
         self.board.doing(plan.source.group, &reason!(Copying {}));
-        let mut copying =
-            Copying::begin(self, (plan, moment), Destinations::of_slots(plan, &ready)).await?;
+        let destinations = Destinations::of_slots(plan, &ready);
+        let mut copying = Copying::begin(self, (plan, moment), destinations, followers).await?;
         let (mut backoff, mut full) = (BACKOFF, BTreeMap::new());
         loop {
             copying.catch_up().await?;

@@ -13,6 +13,7 @@ use pb::slot_action::{Copying as CopyingPhase, Pending, Phase};
 
 use super::copy::Copying;
 use super::destinations::Destinations;
+use super::follow::Followers;
 use super::plan::{Placing, Plan};
 use super::trouble::Trouble;
 use super::{Board, Exclusion, Member, Mover, Net};
@@ -125,8 +126,9 @@ async fn with_copy(
     let (mover, moment) = (parts.mover(), parts.exclusion.moment());
     let plan: &Plan = &Plan::all(state)[&1];
     let destinations = Destinations::of_slots(plan, &plan.moves);
-    let mut copying =
-        Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
+    let mut copying = Copying::begin(&mover, (plan, &moment), destinations, &Followers::new())
+        .await
+        .expect("it begins");
     copying.catch_up().await.expect("it is copied");
     rest(&mut copying).await;
 }
@@ -388,8 +390,9 @@ async fn a_target_that_restarts_with_old_keys_gets_no_copies_before_it_is_cleare
     let ready = mover.make_room(plan, &moment, &plan.moves).await.expect("they answer");
     to.restart_with(Some(&snapshot));
     let destinations = Destinations::of_slots(plan, &ready);
-    let mut copying =
-        Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
+    let mut copying = Copying::begin(&mover, (plan, &moment), destinations, &Followers::new())
+        .await
+        .expect("it begins");
     assert_eq!(copying.catch_up().await, Err(Trouble::Stale));
 }
 
@@ -402,8 +405,9 @@ async fn a_long_string_delays_no_other_request() {
     let (mover, moment) = (parts.mover(), parts.exclusion.moment());
     let plan: &Plan = &Plan::all(&state)[&1];
     let destinations = Destinations::of_slots(plan, &plan.moves);
-    let mut copying =
-        Copying::begin(&mover, (plan, &moment), destinations).await.expect("it begins");
+    let mut copying = Copying::begin(&mover, (plan, &moment), destinations, &Followers::new())
+        .await
+        .expect("it begins");
     copying.hurry(Duration::from_millis(500));
     tokio::time::sleep(Duration::from_millis(500)).await;
     for _ in 0..5 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use codis_conventions::reserved::{COPY_KEY, FENCE_KEY, MARK_KEY, MOVER_KEY, WAIT_KEY};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
-use codis_testbed::{Redis, RedisOptions, Value, sized};
+use codis_testbed::{Redis, RedisOptions, Relay, Value, sized};
 use pb::command::Change;
 use tokio::time::sleep;
 
@@ -637,6 +637,37 @@ async fn a_short_repl_timeout_restarts_no_move() {
     let drive = meta.drive("");
     at_rest(&meta).await;
     assert_eq!(drive.moves().keys_moved, 500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_source_keeps_its_follower_during_many_round_trips_to_a_distant_target() {
+    let (from, to) = (redis(), redis());
+    fill(&from, 0, 500);
+    run_all(&from, &["CONFIG SET repl-ping-replica-period 1", "CONFIG SET repl-timeout 2"]);
+    let link = Relay::to(&to.address());
+    let meta = Meta::with_group(&[&from.address()]).await;
+    meta.group(2, &[&link.address()]).await;
+    meta.set("migration_parallel_slots", "1024").await;
+    meta.set("migration_async_numkeys", "2").await;
+    meta.set("migration_interval", "100ms").await;
+    queue(&meta, 0, 1023, 2).await;
+    let drive = meta.drive("");
+    until("it moves", async || drive.moves().keys_moved > 0).await;
+    // The handover loads these one after another.
+    for name in 0..16 {
+        let code =
+            format!("#!lua name=l{name}\nredis.register_function('f{name}', function() end)");
+        if from.client().call(&["FUNCTION", "LOAD", &code]).error().is_some() {
+            return codis_testbed::not_applicable("the server has no functions");
+        }
+    }
+    link.set_delay(Duration::from_millis(250));
+    meta.set("migration_async_numkeys", "1000").await;
+    until("they arrive", async || to.client().run("FUNCTION LIST").items().len() == 16).await;
+    link.set_delay(Duration::ZERO);
+    at_rest(&meta).await;
+    let log = from.process().printed();
+    assert!(log.contains("Partial resynchronization") && !log.contains("timedout"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

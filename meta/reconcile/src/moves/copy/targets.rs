@@ -27,10 +27,8 @@ impl<'p, M: Member, S: Servers, N: Net> Copying<'p, '_, M, S, N> {
             let place = self.plan.targets.get(&group);
             let Some(place) = place.filter(|_| !self.lanes.contains_key(&group)) else { continue };
             let file = self.mover.files.take()?;
-            self.follower.keep_alive().await;
             match self.open_lane(place, file).await {
                 Ok(mut lane) => {
-                    self.follower.keep_alive().await;
                     lane.skew =
                         Skew::measure(self.mover.net, &mut self.source, &mut lane.link).await?;
                     lane.converter = Converter::between(&mut self.source, &mut lane.link).await?;
@@ -99,7 +97,6 @@ impl<'p, M: Member, S: Servers, N: Net> Copying<'p, '_, M, S, N> {
         let due = self.lanes.iter().filter(|(_, lane)| is_due(lane)).map(|(group, _)| *group);
         for group in due.collect::<Vec<u32>>() {
             let smallest = self.smallest_replica(group).await?;
-            self.follower.keep_alive().await;
             if let Some((server, memory)) = smallest.filter(|(_, it)| it.is_beyond_limit()) {
                 self.block(group, no_room(&server, group, memory.can_evict()));
             }
@@ -116,7 +113,6 @@ impl<'p, M: Member, S: Servers, N: Net> Copying<'p, '_, M, S, N> {
             let Some(place) = self.plan.targets.get(&group) else { continue };
             let mut target = self.mover.open(place).await?;
             self.mover.bring_functions(&mut self.source, &mut target, group).await?;
-            self.follower.keep_alive().await;
         }
         Ok(())
     }
