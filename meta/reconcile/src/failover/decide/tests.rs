@@ -300,6 +300,21 @@ fn a_restarted_master_says_whether_it_waits_for_good_or_for_how_long() {
 }
 
 #[test]
+fn a_restarted_master_names_the_replica_with_more_data_and_why_it_is_not_chosen() {
+    let copying = at("b", 7, 20, "master_sync_in_progress:1 db0:keys=9");
+    // A full server evicts its tick.
+    for tick in [9, 0] {
+        let both = [copying.clone(), at("c", tick, 50, "slave_priority:0 db0:keys=9")];
+        match elect(&both, (1, 9), |it| restart(it, &master(0, ""), Duration::ZERO)) {
+            Restart::Wait(flaws, None) => {
+                assert_eq!(flaws, [Flaw::HasMore, Flaw::PriorityZero].map(|it| ("c".into(), it)));
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
 fn a_replica_may_lack_the_fewer_ticks_the_less_its_history_vouches_for_it() {
     let follows = replica("a", 7, "");
     let alone = restarted(with(&seen(7, "role:master"), "a"));

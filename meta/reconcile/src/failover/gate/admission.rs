@@ -122,13 +122,17 @@ pub(crate) fn restart(election: Election<'_>, master: &Observation, waited: Dura
     };
     let best = election.select(&richer);
     if let (None, Some((one, _))) = (&best, richer.first()) {
-        let flaws = [Flaw::HasMore].into_iter().chain(one.sound().err());
-        return Restart::Wait(flaws.map(|flaw| (one.address.clone(), flaw)).collect(), None);
+        return passed_over(one, Flaw::HasMore);
     }
     let winner = best.as_ref().map_or(master, |(_, seen)| seen);
-    let is_rival = |(_, seen): &&Entry<'_>| compare(seen, winner).is_none_or(Ordering::is_gt);
-    if let Some((one, _)) = richer.iter().find(is_rival).filter(|_| election.group.acks > 0) {
-        return Restart::Wait(vec![(one.address.clone(), Flaw::Undated)], None);
+    if election.group.acks > 0 {
+        for (one, seen) in &richer {
+            match compare(seen, winner) {
+                Some(Ordering::Greater) => return passed_over(one, Flaw::HasMore),
+                Some(Ordering::Equal | Ordering::Less) => {}
+                None => return passed_over(one, Flaw::Undated),
+            }
+        }
     }
     let (blocking, left) = blocking(election, master, winner, waited);
     match best {
@@ -140,6 +144,12 @@ pub(crate) fn restart(election: Election<'_>, master: &Observation, waited: Dura
         Some((successor, _)) => Restart::Replace(successor),
         None => Restart::Admit(Admission::new(&election.group.master.address, master)),
     }
+}
+
+/// The wait for an operator, who must decide about the data of a replica that is not chosen.
+fn passed_over(one: &Candidate, data: Flaw) -> Restart {
+    let flaws = [data].into_iter().chain(one.sound().err());
+    Restart::Wait(flaws.map(|flaw| (one.address.clone(), flaw)).collect(), None)
 }
 
 /// Whether a server that someone else has made the master has the data of all others.
