@@ -183,10 +183,16 @@ fn has_much_more(cluster: &Cluster, status: &Status, group: &Group, address: &st
     matches!((keys(address), keys(&group.servers[0])), (Ok(one), Ok(other)) if one > 2 * other + 4)
 }
 
-/// The server with the newest data, as far as ticks show that.
-fn newest<'a>(cluster: &Cluster, group: &'a Group) -> &'a String {
-    let servers = group.servers.iter().rev();
-    servers.max_by_key(|address| cluster.server(address).tick()).expect("it has a master")
+/// The first of the servers with the newest data. Ticks find the history, and offsets decide within
+/// it, because a full server evicts its tick.
+fn newest<'a>(cluster: &Cluster, servers: &'a [String]) -> Option<&'a String> {
+    let position = |address: &String| {
+        let info = cluster.server(address).info().ok()?;
+        Some((info.text("master_replid").to_owned(), info.number("master_repl_offset")))
+    };
+    let dated = servers.iter().rev().max_by_key(|address| cluster.server(address).tick())?;
+    let (history, _) = position(dated)?;
+    servers.iter().rev().max_by_key(|address| position(address).filter(|(id, _)| *id == history))
 }
 
 /// Checks that `status` warns of each replica that would follow its first master after a restart,
@@ -222,14 +228,16 @@ fn repair(cluster: &Cluster, status: &Status, group: &Group, forced: &mut Vec<u6
     if !group.servers.iter().all(is_ready) {
         return false;
     }
-    let fuller = group.servers.iter().find(|one| has_much_more(cluster, status, group, one));
+    let fuller = group.servers.iter().filter(|one| has_much_more(cluster, status, group, one));
+    let fuller = Vec::from_iter(fuller.cloned());
     let is_asked = group.servers[1..].iter().any(|it| status.offered("promote", it).is_some());
     // No read can show this for a group without slots.
     let is_stuck =
         || status.reports(&[master, "serves no clients"]) || !is_serving(cluster, status, group);
-    let chosen = match fuller {
+    let chosen = match newest(cluster, &fuller) {
         Some(fuller) => (status.reports(&[fuller]) || is_asked).then_some(fuller),
-        None => (is_asked && is_stuck()).then(|| newest(cluster, group)),
+        None if is_asked && is_stuck() => newest(cluster, &group.servers),
+        None => None,
     };
     let Some(address) = chosen else { return sync_left_alone(cluster, status, group) };
     if address == master {
