@@ -23,6 +23,9 @@ const MOMENTS: usize = 20;
 /// How far a healthy replica may be behind, in milliseconds.
 const LAG_MS: u64 = 1000;
 
+/// How long the leader waits for the offset of a master, besides round trips, in milliseconds.
+const OFFSET_WAIT_MS: u64 = 500;
+
 /// The database that moments are restored to.
 const DATABASE: &str = "9";
 
@@ -33,6 +36,14 @@ struct Lost {
     /// Later moments have them again.
     until_ms: u64,
     written: (u64, u64),
+}
+
+/// What a restore says that it has got.
+#[derive(Clone, Copy)]
+struct Moment {
+    unix_ms: u64,
+    /// One group had all slots, so no writes were held.
+    has_one_group: bool,
 }
 
 /// A backup that is running.
@@ -100,8 +111,8 @@ impl Backup {
         let (mut restored, mut gaps) = (0, 0);
         while restored < MOMENTS {
             match restore(cluster, &url, rng.u64(began_ms..ended_ms))? {
-                Some(moment_ms) => {
-                    compare(cluster, &pairs, moment_ms, &losses)?;
+                Some(moment) => {
+                    compare(cluster, &pairs, moment, &losses)?;
                     restored += 1;
                 }
                 None if gaps < 10 * MOMENTS => gaps += 1,
@@ -177,7 +188,7 @@ fn catch_up(cluster: &Cluster) -> Checked<u64> {
 }
 
 /// Restores a time, and returns the moment that it has got. `None` if the time is in a gap.
-fn restore(cluster: &Cluster, url: &str, at_ms: u64) -> Checked<Option<u64>> {
+fn restore(cluster: &Cluster, url: &str, at_ms: u64) -> Checked<Option<Moment>> {
     let at = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_ms) * 1_000_000);
     let at = at.ok().and_then(|at| at.format(&time::format_description::well_known::Rfc3339).ok());
     let server = cluster.installed.program(cluster.setup.groups[0][0]).display();
@@ -188,23 +199,27 @@ fn restore(cluster: &Cluster, url: &str, at_ms: u64) -> Checked<Option<u64>> {
         transfers::PATTERN
     ));
     let plan = ran.out.lines().next().and_then(|line| serde_json::from_str::<Value>(line).ok());
-    match (ran.code, plan.and_then(|plan| plan["unix_ms"].as_u64())) {
-        (Some(0), Some(moment_ms)) if moment_ms <= at_ms => Ok(Some(moment_ms)),
+    let moment = plan.and_then(|plan| {
+        Some(Moment { unix_ms: plan["unix_ms"].as_u64()?, has_one_group: plan["groups"] == 1 })
+    });
+    match (ran.code, moment) {
+        (Some(0), Some(moment)) if moment.unix_ms <= at_ms => Ok(Some(moment)),
         (Some(1), None) if ran.err.contains("The nearest it can") => Ok(None),
         _ => Err(Rule::Backups
             .broken(format!("a restore of {at_ms}: {}", last_lines(&(ran.out + &ran.err))))),
     }
 }
 
-fn compare(cluster: &Cluster, pairs: &[Pair], moment_ms: u64, losses: &[Lost]) -> Checked {
+fn compare(cluster: &Cluster, pairs: &[Pair], moment: Moment, losses: &[Lost]) -> Checked {
     let mut session = Session::to(&cluster.proxies[0].address);
     session.call(&["SELECT", DATABASE]).map_err(|error| Rule::Heals.broken(error))?;
     let keys = pairs.iter().flat_map(|pair| &pair.keys).map(String::as_str);
     let read = session.call(&["MGET"].into_iter().chain(keys).collect::<Vec<_>>());
     let read = read.map_err(|error| Rule::Heals.broken(error))?;
-    // While one group has all slots, writes go on until the leader's question has reached it.
-    let error_ms = clocks::label_error_ms(&cluster.setup);
-    let until_ms = moment_ms + error_ms + 2 * distance::delay(&cluster.setup).as_millis() as u64;
+    let (moment_ms, error_ms) = (moment.unix_ms, clocks::label_error_ms(&cluster.setup));
+    // With one group, writes go on while its offset is on the way to the leader.
+    let reply_ms = OFFSET_WAIT_MS + distance::delay(&cluster.setup).as_millis() as u64;
+    let from_ms = moment_ms - error_ms - if moment.has_one_group { reply_ms } else { 0 };
     for (pair, values) in pairs.iter().zip(read.items().chunks(2)) {
         let amount = |at: usize| match values[at].is_null() {
             true => 0,
@@ -212,11 +227,11 @@ fn compare(cluster: &Cluster, pairs: &[Pair], moment_ms: u64, losses: &[Lost]) -
         };
         let may_have_lost = losses.iter().any(|lost| {
             lost.after_ms <= moment_ms + error_ms
-                && moment_ms - error_ms <= lost.until_ms
+                && from_ms <= lost.until_ms
                 && pair.is_during(lost.written)
         });
         let checked =
-            pair.check([amount(0), amount(1)], [moment_ms - error_ms, until_ms], may_have_lost);
+            pair.check([amount(0), amount(1)], [from_ms, moment_ms + error_ms], may_have_lost);
         checked.map_err(|how| Rule::Backups.broken(format!("at {moment_ms}, {how}")))?;
     }
     say(&format!("the restore of {moment_ms} is right"));

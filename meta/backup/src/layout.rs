@@ -171,7 +171,7 @@ impl Layout {
     }
 
     /// The groups that have slots.
-    pub(crate) fn owners(&self) -> impl Iterator<Item = u32> {
+    pub fn owners(&self) -> impl Iterator<Item = u32> {
         self.groups.keys().copied().filter(|group| self.has_slots(*group))
     }
 

@@ -19,6 +19,8 @@ pub(crate) struct Plan {
     backup: String,
     time: String,
     unix_ms: u64,
+    /// How many groups had slots.
+    groups: usize,
     offline_slots: usize,
     #[serde(flatten)]
     exported: Exported,
@@ -46,6 +48,7 @@ impl Plan {
             backup: point.series.name.to_string(),
             time: moment::text(point.unix_ms()),
             unix_ms: point.unix_ms(),
+            groups: point.layout().owners().count(),
             offline_slots: point.layout().offline_slots(),
             exported,
             conflicts: None,

@@ -38,8 +38,10 @@ pub const CUT_LEAD_MS: u64 = 100;
 /// One moment of the product.
 #[derive(Debug, Clone, Default)]
 pub struct Cut {
-    /// When it was made, in milliseconds since 1970.
+    /// It has every write that was acknowledged before this time, in milliseconds since 1970.
     pub unix_ms: u64,
+    /// It has no write that was sent after this time. That is the same time if writes were held.
+    pub(super) until_unix_ms: u64,
     /// The replication id and the offset of each group that has slots.
     pub positions: BTreeMap<u32, (String, u64)>,
     /// The ticks that their masters had just before.
@@ -201,7 +203,9 @@ impl Cutter {
                 Ok::<_, BackupError>((*group, (id, offset)))
             });
             let positions = try_join_all(positions).await?.into_iter().collect();
-            Ok(Cut { unix_ms, positions, at, ..Cut::default() })
+            // Writes go on if there is one master, which has answered at some time in between.
+            let until_unix_ms = if self.masters.len() == 1 { moment::now() } else { unix_ms };
+            Ok(Cut { unix_ms, until_unix_ms, positions, at, ..Cut::default() })
         };
         let cut: Result<Cut> = read.await;
         let released = holders.release(number).await;

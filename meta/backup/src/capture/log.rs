@@ -116,8 +116,8 @@ impl Log {
         }
         let Head { marked_ms, marked_at, .. } = self.open.head;
         // The last mark of another writer is older, whatever its time is.
-        let is_later =
-            cut.unix_ms > marked_ms || marked_at.is_none() && is_set_back(marked_ms, cut.unix_ms);
+        let is_later = cut.until_unix_ms > marked_ms
+            || marked_at.is_none() && is_set_back(marked_ms, cut.until_unix_ms);
         let is_wanted = self.series.kind == Kind::Continuous || marked_ms == 0;
         (is_wanted && is_later).then_some(is_reached)
     }
@@ -132,7 +132,8 @@ impl Log {
         }
     }
 
-    fn mark(&mut self, Cut { unix_ms, positions, layout, at, .. }: Cut) {
+    /// The mark gets the cut's later time, because a restore must not have a later write.
+    fn mark(&mut self, Cut { until_unix_ms: unix_ms, positions, layout, at, .. }: Cut) {
         let before_ms = self.open.head.marked_ms;
         let follows_gap = unix_ms.checked_sub(before_ms).is_none_or(|ms| ms > MARK_AGE_MS_MAX);
         if follows_gap && !self.open.head.marks.is_empty() {
@@ -218,7 +219,7 @@ mod tests {
     fn cut(second: u64, positions: [(&str, u64); 2]) -> Cut {
         let positions = (1..).zip(positions.map(|(id, offset)| (id.to_owned(), offset))).collect();
         Cut {
-            unix_ms: second * 1000,
+            until_unix_ms: second * 1000,
             positions,
             at: Some(tokio::time::Instant::now()),
             ..Cut::default()

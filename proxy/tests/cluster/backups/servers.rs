@@ -1,6 +1,6 @@
 //! What a backup costs the servers, the proxies and the metadata group.
 
-use super::{Folder, caught_up, content, exported, fill, forks, from, noise, write};
+use super::{Folder, caught_up, content, exported, fill, forks, from, noise, now_ms, write};
 use crate::bed::{Bed, json, key_of};
 use crate::members::leader;
 use codis_testbed::{Proxy, ProxyOptions, Redis, Relay, eventually, not_applicable};
@@ -135,4 +135,36 @@ fn a_backup_has_the_writes_of_a_proxy_that_is_far_from_the_leader() {
     }
     bed.admin.run(&format!("backup create --to {} --wait", store.url()));
     assert_eq!(exported(&bed.admin, &from(&store.url())), content(&mut proxies[1].client()));
+}
+
+#[test]
+fn a_backup_of_one_distant_group_has_no_write_after_its_time() {
+    let (bed, store, master) = (Bed::without_groups(), Folder::new(), Redis::start());
+    let link = Relay::distant(&master.address(), Duration::from_millis(60));
+    bed.admin.run("group create --gid 1");
+    bed.admin.run(&format!("group add --gid 1 --addr {}", link.address()));
+    bed.admin.run("slots assign --beg 0 --end 1023 --gid 1");
+    let (mut client, create) =
+        (master.client(), format!("backup create --to {} --wait", store.url()));
+    let mut note_time = || write(&mut client, &[&format!("SET sent_ms {}", now_ms())]);
+    note_time();
+    std::thread::scope(|scope| {
+        let backup = scope.spawn(|| bed.admin.run(&create));
+        while !backup.is_finished() {
+            note_time();
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    });
+    let restore = format!(
+        "--json backup restore {} --db 0=1 --confirm --to {}",
+        from(&store.url()),
+        master.address()
+    );
+    let plan = bed.admin.run(&restore);
+    let plan: serde_json::Value =
+        serde_json::from_str(plan.lines().next().expect("a plan")).expect("it is JSON");
+    write(&mut client, &["SELECT 1"]);
+    let sent_ms: u64 = client.run("GET sent_ms").text().parse().expect("a time");
+    assert!(Some(sent_ms) <= plan["unix_ms"].as_u64(), "{sent_ms} is in {plan}");
+    assert_eq!(plan["groups"], 1);
 }
