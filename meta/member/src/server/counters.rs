@@ -110,6 +110,7 @@ impl Counters {
             },
             Some(Change::GroupPromoteFinish(change)) => next(&change.group, "ended"),
             Some(Change::GroupPromoteAbort(change)) => next(&change.group, "aborted"),
+            Some(Change::GroupRemove(change)) => drop(latest.remove(&change.group)),
             _ => {}
         }
     }
@@ -169,5 +170,7 @@ mod tests {
             "{words}"
         );
         assert_eq!(counters.steps()[&7].len(), 4);
+        happens(9_500, Change::GroupRemove(pb::GroupRemove { group: 7 }));
+        assert!(counters.steps().is_empty(), "its metrics leave with the group");
     }
 }
