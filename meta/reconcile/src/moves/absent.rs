@@ -20,6 +20,11 @@ impl Absent {
         self.0.lock().remove(&group);
     }
 
+    /// Forgets all other groups.
+    pub(super) fn retain(&self, exists: impl Fn(&u32) -> bool) {
+        self.0.lock().retain(|group, _| exists(group));
+    }
+
     /// A slot cannot move to a group. Returns how long its master has been silent, if that is why.
     pub(super) fn failed(
         &self,

@@ -13,40 +13,54 @@ use tokio::sync::Notify;
 /// See the module documentation.
 #[derive(Debug, Default)]
 pub struct Exclusion {
-    gates: Mutex<BTreeMap<u32, Gate>>,
+    gates: Mutex<Gates>,
     left: Notify,
 }
 
 #[derive(Debug, Default)]
+struct Gates {
+    by_group: BTreeMap<u32, Gate>,
+    now: Moment,
+    /// No group without a gate has been shut later.
+    forgotten: Moment,
+}
+
+#[derive(Debug)]
 struct Gate {
     inside: usize,
     shut: usize,
-    /// How often it has been shut so far.
-    times: u64,
+    last_shut: Moment,
 }
 
-/// When the state was read, as the number of times that each group had been shut.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Moment(BTreeMap<u32, u64>);
+/// When the state was read, as the number of times that any group had been shut.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Moment(u64);
+
+impl Gates {
+    fn of(&mut self, group: u32) -> &mut Gate {
+        let last_shut = self.forgotten.clone();
+        self.by_group.entry(group).or_insert(Gate { inside: 0, shut: 0, last_shut })
+    }
+}
 
 impl Exclusion {
     /// The current moment. Must be taken before the state is read.
     pub(crate) fn moment(&self) -> Moment {
-        Moment(self.gates.lock().iter().map(|(group, gate)| (*group, gate.times)).collect())
+        self.gates.lock().now.clone()
     }
 
     /// Enters both groups, unless one of them is shut or has been shut since `moment`.
     pub(crate) fn enter(&self, moment: &Moment, groups: [u32; 2]) -> Option<Inside<'_>> {
         let mut gates = self.gates.lock();
         let open = groups.iter().all(|group| {
-            let (shut, times) = gates.get(group).map_or((0, 0), |gate| (gate.shut, gate.times));
-            shut == 0 && times == moment.0.get(group).copied().unwrap_or(0)
+            let gate = gates.of(*group);
+            gate.shut == 0 && gate.last_shut <= *moment
         });
         if !open {
             return None;
         }
         for group in groups {
-            gates.entry(group).or_default().inside += 1;
+            gates.of(group).inside += 1;
         }
         Some(Inside { exclusion: self, groups })
     }
@@ -54,10 +68,22 @@ impl Exclusion {
     /// Shuts a group until the result is dropped.
     pub(crate) fn shut(&self, group: u32) -> Shut<'_> {
         let mut gates = self.gates.lock();
-        let gate = gates.entry(group).or_default();
+        gates.now.0 += 1;
+        let now = gates.now.clone();
+        let gate = gates.of(group);
         gate.shut += 1;
-        gate.times += 1;
+        gate.last_shut = now;
         Shut { exclusion: self, group }
+    }
+
+    /// Forgets all other groups, unless they are shut or entered.
+    pub(super) fn retain(&self, exists: impl Fn(&u32) -> bool) {
+        let Gates { by_group, forgotten, .. } = &mut *self.gates.lock();
+        let is_unused =
+            |group: &u32, gate: &mut Gate| !exists(group) && gate.inside + gate.shut == 0;
+        for (_, gate) in by_group.extract_if(.., is_unused) {
+            forgotten.0 = forgotten.0.max(gate.last_shut.0);
+        }
     }
 }
 
@@ -72,7 +98,7 @@ impl Drop for Inside<'_> {
     fn drop(&mut self) {
         let mut gates = self.exclusion.gates.lock();
         for group in self.groups {
-            gates.entry(group).or_default().inside -= 1;
+            gates.of(group).inside -= 1;
         }
         drop(gates);
         self.exclusion.left.notify_waiters();
@@ -91,7 +117,7 @@ impl Shut<'_> {
     pub(crate) async fn emptied(&self) {
         loop {
             let left = self.exclusion.left.notified();
-            let inside = self.exclusion.gates.lock().get(&self.group).map_or(0, |gate| gate.inside);
+            let inside = self.exclusion.gates.lock().of(self.group).inside;
             if inside == 0 {
                 return;
             }
@@ -102,7 +128,7 @@ impl Shut<'_> {
 
 impl Drop for Shut<'_> {
     fn drop(&mut self) {
-        self.exclusion.gates.lock().entry(self.group).or_default().shut -= 1;
+        self.exclusion.gates.lock().of(self.group).shut -= 1;
     }
 }
 
@@ -132,5 +158,18 @@ mod tests {
         drop(exclusion.shut(1));
         assert!(exclusion.enter(&before, [1, 2]).is_none());
         assert!(exclusion.enter(&exclusion.moment(), [1, 2]).is_some());
+    }
+
+    #[test]
+    fn forgetting_a_group_lets_no_move_in_that_was_kept_out() {
+        let exclusion = Exclusion::default();
+        let before = exclusion.moment();
+        drop(exclusion.shut(1));
+        let _shut = exclusion.shut(2);
+        exclusion.retain(|_| false);
+        assert_eq!(Vec::from_iter(exclusion.gates.lock().by_group.keys()), [&2]);
+        assert!(exclusion.enter(&before, [1, 1]).is_none());
+        assert!(exclusion.enter(&exclusion.moment(), [2, 2]).is_none());
+        assert!(exclusion.enter(&exclusion.moment(), [1, 3]).is_some());
     }
 }

@@ -55,7 +55,7 @@ struct HostMemory {
     strays: Vec<i64>,
 }
 
-/// Every process that was reached in this term, by its run id.
+/// The processes that were reached in this term, by their run ids.
 #[derive(Debug, Default)]
 pub(super) struct Hosts {
     hosts: Mutex<BTreeMap<String, Arc<Host>>>,
@@ -68,6 +68,13 @@ pub(super) struct Hosts {
 impl Hosts {
     fn get(&self, run_id: &str) -> Arc<Host> {
         Arc::clone(self.hosts.lock().entry(run_id.to_owned()).or_default())
+    }
+
+    /// Forgets the processes with other run ids, unless a request may still run there.
+    pub(super) fn retain(&self, exists: impl Fn(&str) -> bool) {
+        self.hosts.lock().retain(|run_id, host| {
+            exists(run_id) || Arc::strong_count(host) > 1 || !host.memory.lock().strays.is_empty()
+        });
     }
 }
 

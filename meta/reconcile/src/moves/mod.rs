@@ -29,6 +29,7 @@ mod files;
 mod filling;
 mod follow;
 mod foreign_counts;
+mod forget;
 pub(crate) mod formats;
 pub(crate) mod functions;
 mod handover;
@@ -82,6 +83,7 @@ use copy::Throttle;
 use evidence::Inquiries;
 use files::Files;
 use filling::Filling;
+use forget::Inventory;
 use link::{Hosts, Link};
 use plan::{GroupMaster, Placing, Plan, Plans};
 use returned::Checks;
@@ -258,9 +260,10 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
     /// Runs until it is dropped, which must happen when the term ends.
     pub async fn run(&self) {
         let mut tasks = FuturesUnordered::new();
-        let mut driven = BTreeSet::new();
+        let (mut driven, mut inventory) = (BTreeSet::new(), Inventory::default());
         loop {
             let applied = self.member.applied();
+            self.forget_removed(&mut inventory).await;
             let mut sources = self.sources().await;
             if self.member.read_stale(Placing::is_wanted).await.unwrap_or_default() {
                 sources.push(PLACING);

@@ -105,6 +105,14 @@ impl Default for Checks {
     }
 }
 
+impl Checks {
+    /// Forgets all other groups.
+    pub(super) fn retain(&mut self, exists: impl Fn(&u32) -> bool) {
+        self.runs.retain(|group, _| exists(group));
+        self.retries.retain(exists);
+    }
+}
+
 /// The number of a group's last sweep; 0 if there was none.
 fn last_sweep(state: &pb::State, group: u32) -> u64 {
     let sweeps = state.groups.get(&group).into_iter().flat_map(|group| &group.sweeps);

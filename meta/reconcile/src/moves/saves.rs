@@ -49,6 +49,11 @@ struct Asked {
 }
 
 impl Saves {
+    /// Forgets the processes with other run ids.
+    pub(super) fn retain(&self, exists: impl Fn(&str) -> bool) {
+        self.0.lock().retain(|run_id, _| exists(run_id));
+    }
+
     fn with<T>(&self, run_id: &str, what: impl FnOnce(&mut Save) -> T) -> T {
         let mut saves = self.0.lock();
         what(saves.entry(run_id.to_owned()).or_default())
