@@ -23,8 +23,8 @@ impl Inventory {
 }
 
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
-    /// Forgets what the state lacks, unless it is as at the `last` call. No task may run meanwhile,
-    /// because it could have read a newer state.
+    /// Forgets what the state lacks, unless it is as at the `last` call. No task of [`Self::run`]
+    /// may be polled meanwhile, because it could clear a target that only a newer state has.
     ///
     /// The state may not know the run id of a server yet. Forgetting that process only repeats a
     /// check of its abilities, or a snapshot.
