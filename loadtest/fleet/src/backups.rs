@@ -170,7 +170,7 @@ fn migrate(cluster: &Cluster, slots: RangeInclusive<usize>, gid: u64) -> Checked
 }
 
 /// Waits until the backup has a moment after now, and returns it.
-fn catch_up(cluster: &Cluster) -> Checked<u64> {
+pub(crate) fn catch_up(cluster: &Cluster) -> Checked<u64> {
     let (began, wanted_ms) = (Instant::now(), unix_ms());
     loop {
         let (asked_ms, ran) = (unix_ms(), cluster.admin.try_run("--json backup status"));

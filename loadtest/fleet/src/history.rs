@@ -407,6 +407,10 @@ impl History {
         let moves = episode.operation.is_some_and(Operation::moves_slots);
         let mut traits = moves.then(|| Traits::measure(cluster, &self.clients));
         let (mut events, mut running) = (Events::default(), None);
+        if episode.operation == Some(Operation::Promote) && self.backup.is_some() {
+            // A snapshot that is still due for an earlier gap would count against the promotion.
+            backups::catch_up(cluster)?;
+        }
         let begin = |during| transitions::begin(during, cluster, status.group(groups.target), rng);
         let held = episode.during.map(begin);
         let (group, delay) = (status.group(groups.target), episode.fault.and(episode.fault_after));
