@@ -105,6 +105,33 @@ async fn a_forced_promotion_of_a_server_that_follows_nobody_is_a_possible_loss()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_forced_promotion_keeps_a_replica_that_has_more_writes_and_no_tick() {
+    let (mut master, lagging, newer) = (redis(), redis(), redis());
+    replicate(&lagging, &master);
+    replicate(&newer, &master);
+    let meta = Meta::with_group(&[&master.address(), &lagging.address(), &newer.address()]).await;
+    let drive = meta.drive("");
+    until("both are in step", async || {
+        meta.group_1().await.servers[1..].iter().all(|it| it.in_step)
+    })
+    .await;
+    drop(drive);
+    run_all(&lagging, &["CONFIG SET masteruser nobody", "CLIENT KILL TYPE master"]);
+    // As in a full cache.
+    run_all(&master, &[&format!("DEL {TICK_KEY}"), "SET key value"]);
+    until("it has the write", async || missing(&newer, &["key".to_owned()]).is_empty()).await;
+    master.kill();
+    let forced = pb::GroupFailover { group: 1, target: lagging.address(), ..Default::default() };
+    meta.ok(pb::command::Change::GroupFailover(forced)).await;
+    let _drive = meta.drive("");
+    let is_kept = |it: &pb::Server| {
+        it.address == newer.address() && it.deposed.as_ref().is_some_and(|it| it.kept)
+    };
+    until("it is kept", async || meta.group_1().await.servers.iter().any(is_kept)).await;
+    assert_eq!(newer.client().run("GET key").text(), "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_has_skipped_commands_is_promoted_only_after_a_full_sync() {
     let (master, replica) = (redis(), redis_with("--rename-command LPUSH other"));
     replicate(&replica, &master);

@@ -71,8 +71,12 @@ pub(super) fn unreplicated(
     } else if exceeds_limit(group, &loss) && (!deposed.spare || ticks != Some(0)) {
         Some(Extra::Unreplicated(loss.lag_ms.map(Duration::from_millis)))
     } else {
+        // Offsets show that it has more, and nothing shows that this is little.
+        let is_unmeasured = bytes.is_some()
+            && ticks.is_none()
+            && deposed.loss.is_some_and(|it| it.lag_ms.is_none());
         // Ticks stand still on a master that only a proxy reaches.
-        (loss.in_use && seen.is_admitted).then_some(Extra::Unreplicated(None))
+        (is_unmeasured || loss.in_use && seen.is_admitted).then_some(Extra::Unreplicated(None))
     }
 }
 
@@ -193,6 +197,29 @@ mod tests {
                 seen(90, &format!("master_replid:new master_repl_offset:900 {history}"));
             let found = unreplicated(&group, &old, &successor, &deposed);
             assert_eq!(found.is_some_and(|it| it.is_kept(false)), is_kept, "{former_id} {loss:?}");
+        }
+    }
+
+    #[test]
+    fn a_server_with_a_higher_offset_is_kept_if_neither_ticks_nor_a_lag_limit_the_loss() {
+        let group = Group { lag_max: Some(Duration::from_secs(1)), ..Group::default() };
+        let successor = seen(
+            0,
+            "master_replid:new master_repl_offset:900 master_replid2:old second_repl_offset:501",
+        );
+        for (offset, (tick, successor_tick), lag_ms, is_kept) in [
+            (620, (0, 50), None, true),
+            (620, (55, 0), None, true),
+            (620, (50, 50), None, false),
+            (620, (0, 0), Some(300), false),
+            (500, (0, 0), None, false),
+        ] {
+            let loss = Some(pb::Loss { lag_ms, ..pb::Loss::default() });
+            let deposed = pb::Deposed { successor_tick, loss, spare: true, ..Default::default() };
+            let other =
+                seen(tick, &format!("master_replid:old master_repl_offset:{offset} db0:keys=9"));
+            let found = unreplicated(&group, &other, &successor, &deposed);
+            assert_eq!(found.is_some(), is_kept, "{offset} {tick} {deposed:?}");
         }
     }
 
