@@ -153,20 +153,26 @@ pub(crate) fn at_stake(group: Option<&api::Group>, addr: &str) -> String {
     }
     let name = master.map_or("the current master", |master| master.addr.as_str());
     let answers = |facts: api::ServerFacts| facts.error.is_empty() && !facts.role.is_empty();
-    let lacks = match (master.map(facts).is_some_and(answers), target.role.as_str()) {
+    // A restarted master has another stream, although a link to its machine may still be up.
+    let has_its_stream = |facts: &api::ServerFacts| {
+        facts.info.get("master_replid") == target.info.get("master_replid")
+    };
+    let source = master.map(facts).filter(has_its_stream);
+    let lacks = match (source.is_some_and(answers), target.role.as_str()) {
         _ if servers.iter().any(|server| server.addr == addr && server.incomplete) => {
             format!("{addr} could not run some commands of {name}: these writes are lost")
         }
         (true, "slave") if target.master_link_up => {
             format!("{name} responds: its last writes are copied first, so none should be lost")
         }
-        // The lag of a replica grows while its master is silent, although nothing is written.
-        (false, "slave") => format!("writes of {name} that {addr} has not received are lost"),
-        (true, "slave") => format!(
+        (true, "slave") if target.lag_ms > 0 => format!(
             "writes of {name} that {addr} has not received are lost; {addr} was {:.1} s behind at \
              the last check",
             target.lag_ms as f64 / 1000.0
         ),
+        // The lag of a replica grows while its master is silent, although nothing is written. An
+        // unknown lag is reported as 0.
+        (_, "slave") => format!("writes of {name} that {addr} has not received are lost"),
         // The leader is new, or has never reached the server.
         (_, "") => format!(
             "{addr} has not been checked yet, so it is not known which data of {name} would be lost"
@@ -246,6 +252,20 @@ mod tests {
             let said = at_stake(Some(&group), "b:1");
             assert!(said.contains(words), "{said}");
             assert!(at_stake(Some(&group), "a:1").starts_with("a:1 is the master already"));
+        }
+        for (id, is_linked, lag_ms, end) in [
+            ("old", false, 1500, "was 1.5 s behind at the last check"),
+            ("old", false, 0, "has not received are lost"),
+            ("restarted", true, 0, "has not received are lost"),
+        ] {
+            let mut servers = vec![server("a:1", "master"), server("b:1", "slave")];
+            for (server, id) in servers.iter_mut().zip([id, "old"]) {
+                let facts = server.facts.get_or_insert_default();
+                facts.info.insert("master_replid".into(), id.into());
+                (facts.master_link_up, facts.lag_ms) = (is_linked, lag_ms);
+            }
+            let said = at_stake(Some(&api::Group { servers, ..api::Group::default() }), "b:1");
+            assert!(said.contains(end) && !said.contains("0.0 s"), "{said}");
         }
         for (of_master, warns) in [(0, true), (20, true), (9, false)] {
             let mut servers = vec![server("a:1", "master"), server("b:1", "slave")];
