@@ -205,6 +205,11 @@ impl<'a, M: Member, S: Servers, N: Net> Mover<'a, M, S, N> {
         self.timeouts.map(|timeouts| timeouts.distance(addresses)).unwrap_or_default()
     }
 
+    /// The leader's round trip to one server.
+    fn round_trip(&self, address: &str) -> Duration {
+        self.timeouts.map(|timeouts| timeouts.contact(address).round_trip()).unwrap_or_default()
+    }
+
     /// Records the run in which a target was cleared for copies from a source.
     fn note_cleared(&self, pair: (u32, u32), run_id: &str) {
         let mut cleared = self.cleared.lock();

@@ -18,7 +18,7 @@ use crate::server::is_incomplete;
 use codis_client::{Connection, Net, Request, Value, request};
 
 /// The timeout of one WAIT on the target, and the limit for all of them.
-const WAIT_MS: &str = "100";
+const WAIT_EACH: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What must have the copies before the slots are handed over.
@@ -153,8 +153,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         loop {
             let own = self.member.read_stale(own).await?;
             let (counted, listed) = match safe {
-                Safe::InAof => (wait.for_file(link, WAIT_MS).await?, Vec::new()),
-                _ => wait.for_replicas(link, count_min + outside, WAIT_MS).await?,
+                Safe::InAof => (wait.for_file(link, WAIT_EACH).await?, Vec::new()),
+                _ => wait.for_replicas(link, count_min + outside, WAIT_EACH).await?,
             };
             let online = listed.len();
             outside = own.map_or(0, |own| own_replicas::outside(&own, listed, counted));
@@ -171,10 +171,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 });
             }
             if self.net.now() >= until {
-                let time = format!("{most:?}");
+                let time = format!("{most:.1?}");
                 return Err(match safe {
                     Safe::InAof => unfit!(link, AofLate { time }),
                     Safe::AtReplica => unfit!(link, ReplicasLate { time }),
+                    Safe::AtReplicas(_) if online < count_min => unfit!(link, TooFewReplicas {}),
                     Safe::AtReplicas(_) => unfit!(link, AcksLate { time }),
                 });
             }
@@ -199,29 +200,32 @@ impl Wait {
         &mut self,
         link: &mut Link<C>,
         requests: Vec<Request>,
+        timeout: Duration,
     ) -> Result<Vec<Value>, Trouble> {
-        link.all_well_in(0, self.marker.take().into_iter().chain(requests).collect(), CALL_MAX)
-            .await
+        let requests = self.marker.take().into_iter().chain(requests).collect();
+        link.all_well_in(0, requests, CALL_MAX + timeout).await
     }
 
-    /// 1 if it is in the append-only file within `ms`.
+    /// 1 if it is in the append-only file within `timeout`.
     async fn for_file<C: Connection>(
         &mut self,
         link: &mut Link<C>,
-        ms: &str,
+        timeout: Duration,
     ) -> Result<usize, Trouble> {
-        Ok(count(self.ask(link, vec![request(&["WAITAOF", "1", "0", ms])]).await?.pop()))
+        let wait = request(&["WAITAOF", "1", "0", &timeout.as_millis().to_string()]);
+        Ok(count(self.ask(link, vec![wait], timeout).await?.pop()))
     }
 
-    /// How many replicas have it within `ms`, and the names and offsets of all that are online.
+    /// How many replicas have it within `timeout`, and the names and offsets of the online ones.
     pub(super) async fn for_replicas<C: Connection>(
         &mut self,
         link: &mut Link<C>,
         wanted: usize,
-        ms: &str,
+        timeout: Duration,
     ) -> Result<(usize, Vec<(String, u64)>), Trouble> {
-        let wait = request(&["WAIT", &wanted.to_string(), ms]);
-        let mut answers = self.ask(link, vec![wait, request(&["INFO", "replication"])]).await?;
+        let wait = request(&["WAIT", &wanted.to_string(), &timeout.as_millis().to_string()]);
+        let mut answers =
+            self.ask(link, vec![wait, request(&["INFO", "replication"])], timeout).await?;
         let info = Replication::parse(&answers.pop().map(Value::into_text).unwrap_or_default());
         // Before Redis 7.2, each WAIT also waits for the writes that other clients have made since
         // the last one. A distant replica of a busy master never has these in time.
@@ -239,11 +243,6 @@ fn count(answer: Option<Value>) -> usize {
         answer => answer.as_ref().and_then(Value::integer),
     };
     count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
-}
-
-/// How many replicas of a server have its data, and follow it.
-pub(super) async fn online_replicas<C: Connection>(link: &mut Link<C>) -> Result<usize, Trouble> {
-    Ok(link.info(&["replication"]).await?.replication.online_replicas().count())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use std::time::Duration;
 
 use super::super::plan::Durability;
-use super::super::settle::{Wait, online_replicas};
+use super::super::settle::Wait;
 use super::super::trouble::Trouble;
 use super::super::{Member, Servers};
 use super::Copying;
@@ -30,8 +30,9 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 /// A replica that takes longer for a window is treated as stuck.
 const STUCK: Duration = Duration::from_secs(5);
 
-/// The timeout of one WAIT, and the longest sleep. The source is followed in between.
-const WAIT_MS: &str = "50";
+/// The timeout of one WAIT at a near server, and the longest sleep. The source is followed in
+/// between.
+const WAIT_EACH: Duration = Duration::from_millis(50);
 const SLEEP_MAX: Duration = Duration::from_millis(20);
 
 /// The longest pause after a large key. The source expects an acknowledgement every second.
@@ -52,6 +53,8 @@ pub(super) struct Window {
     round_trip: Duration,
     /// How many replicas are waited for at most, because the others are stuck.
     replicas_max: usize,
+    /// How many the next WAIT asks for. Its reply shows how many are online.
+    replicas_wanted: usize,
 }
 
 impl Default for Window {
@@ -63,6 +66,7 @@ impl Default for Window {
             unmeasured: 0,
             round_trip: ROUND_TRIP_MAX,
             replicas_max: usize::MAX,
+            replicas_wanted: 1,
         }
     }
 }
@@ -74,8 +78,10 @@ impl Window {
         self.unmeasured += bytes;
     }
 
-    /// The replicas have caught up after `waited`.
-    fn confirm(&mut self, waited: Duration) {
+    /// The replicas have caught up after `waited`, which includes the leader's round trip to their
+    /// master.
+    fn confirm(&mut self, waited: Duration, of_leader: Duration) {
+        let waited = waited.saturating_sub(of_leader);
         self.unconfirmed = 0;
         self.round_trip = self.round_trip.min(waited);
         let lag = waited - self.round_trip;
@@ -170,19 +176,19 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         while let Some(lane) = self.lanes.get_mut(&group) {
             let needed = usize::from(is_expected && self.rules.durability == Durability::Replica);
             let needed = needed.max(lane.place.acks as usize);
-            let asked = async {
-                let online = online_replicas(&mut lane.link).await?;
-                let wanted = online.min(lane.window.replicas_max).max(needed);
-                let (count, _) = wait.for_replicas(&mut lane.link, wanted, WAIT_MS).await?;
-                Ok::<_, Trouble>((wanted, count))
-            };
-            let (wanted, confirmed) = match asked.await {
-                Ok(counts) => counts,
+            // The round trip of a second WAIT would count as lag.
+            let of_leader = self.mover.round_trip(&lane.place.address);
+            let (count, timeout) = (lane.window.replicas_wanted, WAIT_EACH + of_leader);
+            let (confirmed, online) = match wait.for_replicas(&mut lane.link, count, timeout).await
+            {
+                Ok(found) => found,
                 Err(trouble) => {
                     self.block(group, trouble);
                     break;
                 }
             };
+            let wanted = online.len().min(lane.window.replicas_max).max(needed);
+            lane.window.replicas_wanted = wanted;
             let waited = self.mover.net.now().saturating_sub(began);
             if waited >= STUCK && (needed..wanted).contains(&confirmed) {
                 lane.window.replicas_max = confirmed;
@@ -198,7 +204,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
                 self.stay_in_touch().await?;
                 continue;
             }
-            lane.window.confirm(waited);
+            lane.window.confirm(waited, of_leader);
             break;
         }
         Ok(())
@@ -209,20 +215,24 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
 mod tests {
     use super::*;
 
-    /// The last windows for replicas at this distance that read this many bytes per ms.
-    fn settled(round_trip_ms: u64, rate: u64) -> u64 {
+    /// The last window for these round trips to the master, and replicas that read this many bytes
+    /// per ms.
+    fn settled([leader_ms, replica_ms]: [u64; 2], rate: u64) -> u64 {
         let mut window = Window::default();
         for _ in 0..20 {
-            window.confirm(Duration::from_millis(round_trip_ms + window.size / rate));
+            let waited = Duration::from_millis(leader_ms + replica_ms + window.size / rate);
+            window.confirm(waited, Duration::from_millis(leader_ms));
         }
         window.size
     }
 
     #[test]
-    fn a_window_follows_the_bandwidth_of_the_replicas_and_not_their_distance() {
-        assert_eq!(settled(0, 1 << 20), WINDOW_MAX);
-        assert_eq!(settled(150, 1 << 20), WINDOW_MAX);
-        assert_eq!(settled(0, 6 << 10), 512 << 10);
-        assert_eq!(settled(0, 100), WINDOW_MIN);
+    fn a_window_follows_the_bandwidth_of_the_replicas_and_no_distance() {
+        for round_trips_ms in [[0, 0], [0, 150], [200, 0], [200, 200]] {
+            assert_eq!(settled(round_trips_ms, 1 << 20), WINDOW_MAX, "{round_trips_ms:?}");
+        }
+        assert_eq!(settled([0, 0], 6 << 10), 512 << 10);
+        assert_eq!(settled([0, 0], 100), WINDOW_MIN);
+        assert_eq!(settled([200, 200], 100), WINDOW_MIN);
     }
 }
