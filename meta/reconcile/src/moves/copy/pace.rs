@@ -50,7 +50,8 @@ pub(super) struct Window {
     uncharged: u64,
     /// Sent since the target's memory was measured.
     pub(super) unmeasured: u64,
-    round_trip: Duration,
+    /// The shortest wait for the replicas so far.
+    wait_min: Duration,
     /// How many replicas are waited for at most, because the others are stuck.
     replicas_max: usize,
     /// How many the next WAIT asks for. Its reply shows how many are online.
@@ -64,7 +65,7 @@ impl Default for Window {
             unconfirmed: 0,
             uncharged: 0,
             unmeasured: 0,
-            round_trip: ROUND_TRIP_MAX,
+            wait_min: Duration::MAX,
             replicas_max: usize::MAX,
             replicas_wanted: 1,
         }
@@ -81,10 +82,9 @@ impl Window {
     /// The replicas have caught up after `waited`, which includes the leader's round trip to their
     /// master.
     fn confirm(&mut self, waited: Duration, of_leader: Duration) {
-        let waited = waited.saturating_sub(of_leader);
         self.unconfirmed = 0;
-        self.round_trip = self.round_trip.min(waited);
-        let lag = waited - self.round_trip;
+        self.wait_min = self.wait_min.min(waited);
+        let lag = waited - self.wait_min.min(ROUND_TRIP_MAX + of_leader);
         if lag > LAG_MAX {
             self.size = (self.size / 2).max(WINDOW_MIN);
         } else if lag < LAG_MAX / 2 {
@@ -234,5 +234,14 @@ mod tests {
         assert_eq!(settled([0, 0], 6 << 10), 512 << 10);
         assert_eq!(settled([0, 0], 100), WINDOW_MIN);
         assert_eq!(settled([200, 200], 100), WINDOW_MIN);
+    }
+
+    #[test]
+    fn a_round_trip_of_the_leader_that_was_overestimated_once_has_no_lasting_effect() {
+        let mut window = Window::default();
+        for leader_ms in [110].into_iter().chain([0; 20]) {
+            window.confirm(Duration::from_millis(150), Duration::from_millis(leader_ms));
+        }
+        assert_eq!(window.size, WINDOW_MAX);
     }
 }
