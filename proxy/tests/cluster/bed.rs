@@ -49,6 +49,15 @@ pub fn expect_failovers(admin: &Admin) {
     admin.run("config set failover_after=");
 }
 
+/// The state of the metadata group, from a backup.
+pub fn state(admin: &Admin) -> pb::State {
+    let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
+    let file = folder.path().join("backup");
+    admin.run(&format!("meta backup {}", file.display()));
+    let bytes = std::fs::read(file).expect("the backup is written");
+    Backup::decode(bytes.into()).and_then(Backup::into_state).expect("the backup is valid")
+}
+
 /// The whole cluster. It ends when dropped.
 pub struct Bed {
     pub proxies: Vec<Proxy>,
@@ -155,11 +164,7 @@ impl Bed {
 
     /// The replicated state, from a backup: no other command shows all of it.
     pub fn state(&self) -> pb::State {
-        let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
-        let file = folder.path().join("backup");
-        self.admin.run(&format!("meta backup {}", file.display()));
-        let bytes = std::fs::read(file).expect("the backup is written");
-        Backup::decode(bytes.into()).and_then(Backup::into_state).expect("the backup is valid")
+        state(&self.admin)
     }
 
     /// Several clients per proxy, so that every shard has one: a proxy distributes connections

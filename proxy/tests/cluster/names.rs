@@ -1,6 +1,6 @@
 //! Servers with host names, which restart at other addresses. Each test has its own names.
 
-use crate::bed::{HALVES, PROXY, expect_failovers, info, key_of, meta, patient};
+use crate::bed::{HALVES, PROXY, expect_failovers, info, key_of, meta, patient, state};
 use codis_testbed::{
     Client, Cluster, MemberOptions, NameServer, Proxy, ProxyOptions, Redis, RedisOptions, Sandbox,
     Value, beside, eventually,
@@ -29,6 +29,10 @@ fn redis(ip: usize, announced: &str) -> Redis {
     let args =
         [&args[..], &["--protected-mode", "no"]].concat().into_iter().map(String::from).collect();
     Redis::start_on(6400, RedisOptions { host: IPS[ip], args, ..RedisOptions::default() })
+}
+
+fn has(server: &Redis, slot: u32) -> bool {
+    server.client().call(&["EXISTS", &key_of(slot)]) == Value::Integer(1)
 }
 
 /// Points the name of each of these servers at an address.
@@ -208,8 +212,6 @@ fn a_server_that_was_made_a_replica_of_another_group_returns_to_its_own() {
     let mut named = Named::start(false);
     let reused = [(1, 4), (3, 1)];
     named.restart(&reused, false);
-    let has =
-        |server: &Redis, slot| server.client().call(&["EXISTS", &key_of(slot)]).integer() == 1;
     eventually("it is taken for server 1", || has(&named.servers[3], 1));
     // The process has no name for a while.
     point(&mut named.names, &reused[..1]);
@@ -239,24 +241,44 @@ fn a_new_process_that_two_names_lead_to_keeps_the_writes_that_it_has_got() {
     named.expect("early");
 }
 
-#[test]
-fn a_replica_that_has_copied_the_master_of_another_group_copies_its_own_again() {
-    if is_outside("a_replica_that_has_copied_the_master_of_another_group_copies_its_own_again") {
-        return;
-    }
+/// Server 1 has followed an outdated name of its master to group 2. The member is down.
+fn with_misled_replica() -> Named {
     let mut named = Named::start(false);
-    let has = |server: &Redis, slot| {
-        server.client().call(&["EXISTS", &key_of(slot)]) == Value::Integer(1)
-    };
+    eventually("the state knows its replicas", || {
+        state(&named.cluster.admin).groups.values().all(|group| group.servers[1].in_step)
+    });
     named.cluster.group.members[0].kill();
     point(&mut named.names, &[(0, 2)]);
     named.restart(&[(1, 1)], false);
     named.servers[1].client().run("REPLICAOF s0.test 6400");
     eventually("it has the data of group 2", || has(&named.servers[1], 600));
     point(&mut named.names, &[(0, 0)]);
+    named
+}
+
+#[test]
+fn a_replica_that_has_copied_the_master_of_another_group_copies_its_own_again() {
+    if is_outside("a_replica_that_has_copied_the_master_of_another_group_copies_its_own_again") {
+        return;
+    }
+    let mut named = with_misled_replica();
     named.cluster.group.members[0].restart();
     named.until_it_replicates();
     assert!(has(&named.servers[1], 1) && !has(&named.servers[1], 600));
+}
+
+#[test]
+fn a_restarted_master_does_not_wait_for_a_replica_that_has_copied_another_group() {
+    if is_outside("a_restarted_master_does_not_wait_for_a_replica_that_has_copied_another_group") {
+        return;
+    }
+    let mut named = with_misled_replica();
+    named.restart(&[(0, 0)], false);
+    named.cluster.group.members[0].restart();
+    named.write("late");
+    named.until_it_replicates();
+    eventually("it has its group's data", || has(&named.servers[1], 1));
+    assert!(!has(&named.servers[0], 600) && !has(&named.servers[1], 600));
 }
 
 #[test]

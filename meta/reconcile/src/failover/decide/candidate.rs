@@ -21,6 +21,8 @@ pub(crate) enum Data {
     Loading,
     /// It has nothing of the group's data.
     Empty(Box<Observation>),
+    /// The same, but it has a copy of this other group, whose ticks and marks prove nothing here.
+    Foreign(u32),
     /// The data of one moment. A replica keeps it while it receives a newer snapshot.
     Whole(Box<Observation>),
 }
@@ -147,9 +149,13 @@ impl Candidate {
             let is_new = !server.has_followed && server.deposed.is_none();
             is_new && seen.is_copying() && seen.marks.is_some() && !has_marks(seen)
         };
+        // Otherwise, its address may lead to a server of that group.
+        let follows_own =
+            |seen: &Observation| seen.master().is_some_and(|of| group.has_server(&of));
         let data = match (seen, answer) {
             (Some(seen), _) if awaits_first_data(seen) => Data::Empty(Box::new(seen.clone())),
             (Some(seen), _) => Data::of(seen),
+            (None, Ok(other)) if follows_own(other) => Data::Foreign(other.group),
             (None, Ok(other)) => Data::Unknown(reason!(HasDataOfGroup { group: other.group })),
             (None, Err(error)) => Data::Unknown(error.into()),
         };
@@ -196,11 +202,11 @@ impl Candidate {
         }
     }
 
-    /// Its answer, unless it is loading.
+    /// Its answer, unless it is loading or has the data of another group.
     pub(crate) fn seen(&self) -> Option<&Observation> {
         match &self.data {
             Data::Empty(seen) | Data::Whole(seen) => Some(seen),
-            Data::Unknown(_) | Data::Loading => None,
+            Data::Unknown(_) | Data::Loading | Data::Foreign(_) => None,
         }
     }
 
@@ -209,6 +215,7 @@ impl Candidate {
         match &self.data {
             Data::Whole(seen) => Ok(seen),
             Data::Unknown(why) => Err(Flaw::Unknown(why.clone())),
+            Data::Foreign(group) => Err(Flaw::Unknown(reason!(HasDataOfGroup { group }))),
             Data::Loading => Err(Flaw::Loading),
             Data::Empty(_) => Err(Flaw::Empty),
         }
@@ -292,7 +299,7 @@ impl Candidate {
             Data::Loading => {
                 self.tenure != Tenure::New && !self.is_deposed() || self.syncing == Syncing::Running
             }
-            Data::Empty(_) | Data::Whole(_) => false,
+            Data::Empty(_) | Data::Foreign(_) | Data::Whole(_) => false,
         }
     }
 
@@ -304,7 +311,9 @@ impl Candidate {
             _ if self.is_deposed() => return None,
             Data::Whole(seen) => seen,
             // A replica confirms no write before it has all data.
-            Data::Loading | Data::Empty(_) => return self.whole().err().filter(|_| in_step),
+            Data::Loading | Data::Empty(_) | Data::Foreign(_) => {
+                return self.whole().err().filter(|_| in_step);
+            }
         };
         // One that has come back confirms writes before it counts as in step.
         if !self.has_own_data() && self.syncing != Syncing::Running {
