@@ -150,12 +150,13 @@ impl Candidate {
             is_new && seen.is_copying() && seen.marks.is_some() && !has_marks(seen)
         };
         // Otherwise, its address may lead to a server of that group.
-        let follows_own =
-            |seen: &Observation| seen.master().is_some_and(|of| group.has_server(&of));
+        let is_misled = |seen: &Observation| {
+            seen.has_been_linked() && seen.master().is_some_and(|of| group.has_server(&of))
+        };
         let data = match (seen, answer) {
             (Some(seen), _) if awaits_first_data(seen) => Data::Empty(Box::new(seen.clone())),
             (Some(seen), _) => Data::of(seen),
-            (None, Ok(other)) if follows_own(other) => Data::Foreign(other.group),
+            (None, Ok(other)) if is_misled(other) => Data::Foreign(other.group),
             (None, Ok(other)) => Data::Unknown(reason!(HasDataOfGroup { group: other.group })),
             (None, Err(error)) => Data::Unknown(error.into()),
         };

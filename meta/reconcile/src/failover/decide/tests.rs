@@ -418,6 +418,42 @@ fn a_restarted_master_waits_for_a_silent_replica_until_there_is_evidence() {
 }
 
 #[test]
+fn a_replica_that_has_lost_its_data_may_have_confirmed_what_only_a_silent_one_has() {
+    let (silent, aof) = (away(at("a", 100, 500, "")), master(100, "aof_enabled:1 db0:keys=9"));
+    for (other, expected) in [
+        (at("b", 100, 500, ""), "admit"),
+        (restarted(replica("b", 0, "")), "wait"),
+        (restarted(at("b", 90, 400, "")), "wait"),
+        (Candidate { data: Data::Foreign(2), ..at("b", 100, 500, "") }, "wait"),
+    ] {
+        let beside = |one: &Candidate| fate(&aof, &[one.clone(), other.clone()], (2, 100), DAY_S);
+        assert_eq!(beside(&silent), expected, "{other:?}");
+        assert_eq!(beside(&at("a", 100, 500, "")), "admit", "nobody is silent: {other:?}");
+    }
+}
+
+#[test]
+fn only_a_replica_that_has_copied_in_this_run_is_known_to_lack_the_data_of_its_group() {
+    let record = |address: &str| pb::Server { address: address.into(), ..Default::default() };
+    let replicas = vec![pb::Server { in_step: true, has_followed: true, ..record("a:1") }];
+    let group = Group { id: 1, master: record("m:1"), replicas, ..Group::default() };
+    for (master, link, is_awaited) in [
+        ("m", "master_link_status:up", false),
+        ("m", "master_link_down_since_seconds:3", false),
+        ("m", "master_link_down_since_seconds:-1", true),
+        ("m", "master_link_down_since_seconds:1700000000", true),
+        ("other", "master_link_status:up", true),
+    ] {
+        let info =
+            format!("role:slave uptime_in_seconds:9 master_host:{master} master_port:1 {link}");
+        let mut facts = Facts::new(Default::default(), tokio::time::Instant::now(), 0);
+        facts.add("a:1", Ok(Observation { group: 2, ..seen(7, &info) }));
+        let all = super::candidate::candidates(&group, &facts).expect("it has all facts");
+        assert_eq!(all[0].is_awaited(), is_awaited, "{info}");
+    }
+}
+
+#[test]
 fn a_replaced_master_counts_only_if_the_data_of_its_successor_is_gone() {
     let past = Past::Replaced { epoch: 5, successor_tick: 9, has_successors_data: false };
     let old = with(&seen(20, "role:master master_replid:x"), "old");

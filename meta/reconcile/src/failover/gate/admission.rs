@@ -154,7 +154,8 @@ fn passed_over(one: &Candidate, data: Flaw) -> Restart {
 
 /// Whether a server that someone else has made the master has the data of all others.
 pub(crate) fn has_most(others: Election<'_>, master: &Observation) -> bool {
-    richer(others, master).is_ok_and(|richer| richer.is_empty()) && !may_miss_acks(others, master)
+    richer(others, master).is_ok_and(|richer| richer.is_empty())
+        && !may_miss_acks(others, master, master)
 }
 
 /// The servers that do not answer, and for which the winner must still wait. Also returns for how
@@ -166,7 +167,7 @@ fn blocking(
     waited: Duration,
 ) -> (Flaws, Option<Duration>) {
     let Election { group, candidates, .. } = election;
-    let may_miss_acks = may_miss_acks(election, master);
+    let may_miss_acks = may_miss_acks(election, master, winner);
     let (mut flaws, mut longest) = (Flaws::new(), Some(Duration::ZERO));
     for one in candidates {
         let Some(absence) = absence(one, master, candidates) else { continue };
@@ -185,11 +186,16 @@ fn blocking(
     (flaws, longest)
 }
 
-/// Whether a confirmed write may exist only on servers that do not answer.
-fn may_miss_acks(election: Election<'_>, master: &Observation) -> bool {
-    let Election { group, candidates, .. } = election;
-    let is_awaited = |one: &&Candidate| absence(one, master, candidates) == Some(Absence::Awaited);
-    group.acks > 0 && candidates.iter().filter(is_awaited).count() >= group.acks as usize
+/// Whether a confirmed write may exist only on servers that do not answer. Others may have
+/// confirmed it too, and lost their data since.
+fn may_miss_acks(election: Election<'_>, master: &Observation, winner: &Observation) -> bool {
+    let Election { group, candidates, last, .. } = election;
+    let is_awaited = |one: &Candidate| absence(one, master, candidates) == Some(Absence::Awaited);
+    let may_have_confirmed =
+        |one: &&Candidate| is_awaited(one) || one.may_have_more(winner, last).is_some();
+    group.acks > 0
+        && candidates.iter().any(is_awaited)
+        && candidates.iter().filter(may_have_confirmed).count() >= group.acks as usize
 }
 
 fn absence(one: &Candidate, master: &Observation, candidates: &[Candidate]) -> Option<Absence> {
