@@ -385,7 +385,7 @@ table! { (Severity, Effect, Remedy);
          这可能丢失写入。";
     RestartedMasterWaits { server, group } Outage Errors CheckGroup
         "the master {server} of group {group} was restarted, and serves no clients yet, because a replica may have \
-         more data. Start the replicas that are down, or choose whose data the group keeps."
+         more data. Start any replica that is down, or choose whose data the group keeps."
         "组 {group} 的主节点 {server} 已重启，暂不服务客户端，因为从节点可能有更多数据。\
          请启动宕机的从节点，或选择该组沿用哪个节点的数据。";
 
@@ -419,8 +419,8 @@ table! { (Severity, Effect, Remedy);
         "master {server} is at offset {offset}, and has {keys} keys"
         "主节点 {server} 的偏移量为 {offset}，有 {keys} 个键";
     LastPosition { role, server, offset, keys } Note None None
-        "{role} {server} is down; it was last seen at offset {offset} with {keys} keys"
-        "{role} {server} 已宕机；最后一次观测到的偏移量为 {offset}，有 {keys} 个键";
+        "{role} {server} is down; it was last seen at offset {offset} with {keys} keys, and may have later writes"
+        "{role} {server} 已宕机；最后一次观测到的偏移量为 {offset}，有 {keys} 个键，之后可能还有写入";
     UnknownPosition { role, server } Note None None
         "{role} {server} is down, and its position is unknown"
         "{role} {server} 已宕机，复制位置未知";
@@ -783,8 +783,10 @@ table! { (Severity, Effect, Remedy);
 
     // Groups, and what has happened to their masters.
     WriteAcksUnmet { group, count, wanted } Outage WriteErrors CheckGroup
-        "group {group} accepts no writes: {count} replicas follow its master, but write_acks requires {wanted}"
-        "组 {group} 不接受写入：只有 {count} 个从节点跟随主节点，而 write_acks 要求 {wanted} 个";
+        "group {group} accepts no writes: {count} replicas follow its master, but write_acks requires {wanted}. \
+         Start or add replicas, or lower write_acks"
+        "组 {group} 不接受写入：只有 {count} 个从节点跟随主节点，而 write_acks 要求 {wanted} 个。\
+         请启动或添加从节点，或调低 write_acks";
     PromotionRunning { group, successor } Note Delays CheckGroup
         "group {group}'s master is being changed to {successor}"
         "组 {group} 的主节点正在切换为 {successor}";

@@ -182,8 +182,8 @@ impl Observation {
         self.info.replication.is_linked()
     }
 
-    /// Whether it is a replica that has reached a master in this run. One that has not reports -1
-    /// as the time without a link, or in older releases the time since 1970.
+    /// Whether it is a replica that has reached any master since it became one. One that has not
+    /// reports -1 as the time without a link, or in older releases the time since 1970.
     pub(crate) fn has_been_linked(&self) -> bool {
         let times = self.info.replication.link_down_s.zip(self.info.process.uptime_s);
         self.is_linked() || times.is_some_and(|(down_s, uptime_s)| down_s <= uptime_s)
