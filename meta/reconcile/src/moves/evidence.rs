@@ -16,6 +16,7 @@ use codis_conventions::info::Replication;
 use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::identity;
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use super::link::{CALL_MAX, Link};
@@ -366,12 +367,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 
     /// Fails if a master that has given evidence is gone.
     pub(super) async fn recheck(&self, evidence: &Evidence) -> Result<(), Trouble> {
-        for (place, run_id) in &evidence.witnesses {
-            if self.open(place).await?.run_id != *run_id {
-                return Err(Trouble::Stale);
-            }
-        }
-        Ok(())
+        let is_there = async |(place, run_id): &(GroupMaster, String)| {
+            (self.open(place).await?.run_id == *run_id).then_some(()).ok_or(Trouble::Stale)
+        };
+        join_all(evidence.witnesses.iter().map(is_there)).await.into_iter().collect()
     }
 }
 

@@ -52,14 +52,17 @@ impl SweepPace {
         let took = answered.saturating_sub(sent);
         self.fastest = self.fastest.min(took);
         let distance = self.distance.min(self.fastest);
+        // Gentle settings allow the smallest step per rest, and a round trip is many such rests.
+        let rests = distance.as_nanos().checked_div(least.as_nanos());
+        let rests = rests.and_then(|it| usize::try_from(it + 1).ok()).unwrap_or(usize::MAX);
+        let most = COUNT_MIN.saturating_mul(rests).min(COUNT_MAX);
         let count = match took - self.fastest {
-            _ if !least.is_zero() => COUNT_MIN,
             _ if !self.has_clients => COUNT_MAX,
             work if work > WORK_MAX.max(distance / JITTER_PARTS) => self.count / 2,
             _ if !distance.is_zero() => self.count * 2,
             _ => self.count + self.count / 32,
         };
-        self.count = count.clamp(COUNT_MIN, COUNT_MAX);
+        self.count = count.clamp(COUNT_MIN, most);
         let rest =
             if self.has_clients { took.saturating_sub(2 * distance).max(least) } else { least };
         self.rested = self.rested.max(sent.saturating_sub(CREDIT_MAX)) + took + rest;
@@ -126,5 +129,11 @@ mod tests {
     #[test]
     fn gentle_settings_keep_steps_small_and_rests_long() {
         assert_eq!(sweep(100, 0, Duration::from_micros(4800)), (COUNT_MIN, 2));
+    }
+
+    #[test]
+    fn gentle_settings_allow_a_distant_server_as_many_keys_per_second_as_a_near_one() {
+        assert_eq!(sweep(200_000, 0, Duration::from_millis(1)).0, COUNT_MAX);
+        assert_eq!(sweep(20_000, 0, Duration::from_millis(10)).0, 3 * COUNT_MIN);
     }
 }
