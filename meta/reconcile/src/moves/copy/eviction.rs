@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
+use futures_util::future::join_all;
 
 use super::super::board::Board;
 use super::super::evidence::receipt;
@@ -22,7 +23,7 @@ use super::Copying;
 use super::lane::Lane;
 use codis_client::{Connection, Net, Request, Value, request};
 
-/// How often a target that may evict is asked whether it has.
+/// How long keys are copied before a target that may evict is asked again whether it has.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// A server evicts in short slices. After the last copy, it is asked again until it has stopped.
@@ -177,26 +178,29 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             (is_time && may_evict) || lane.window.unmeasured >= lane.measure_every()
         });
         let due: Vec<u32> = due.map(|(group, _)| *group).collect();
-        if is_time {
-            self.counted = now;
-        }
         if !due.is_empty() {
             self.flush().await?;
         }
-        for group in due {
-            let Some(lane) = self.lanes.get_mut(&group) else { continue };
+        let (board, source) = (self.mover.board, self.plan.source.group);
+        let lanes = self.lanes.iter_mut().filter(|(group, _)| due.contains(group));
+        let asked = lanes.map(|(group, lane)| async move {
             // Each measurement starts the count again, so a slow copy never has more than a little.
             let is_filling = lane.window.unmeasured > 0;
             // Reading the marks keeps them from being evicted as idle.
             let marks = if is_time { lane.foreign_counts.ask_marks() } else { Vec::new() };
             let counted = match lane.link.ask(marks, CALL_MAX).await {
-                Ok(_) => lane.count(self.mover.board, self.plan.source.group).await,
+                Ok(_) => lane.count(board, source).await,
                 Err(trouble) => Err(trouble),
             };
             let room = counted.and_then(|_| lane.ensure_room(u64::from(is_filling)));
-            if let Err(trouble) = room {
-                self.block(group, trouble);
-            }
+            room.err().map(|trouble| (*group, trouble))
+        });
+        for (group, trouble) in join_all(asked).await.into_iter().flatten() {
+            self.block(group, trouble);
+        }
+        // From the end: asking distant targets can take longer than the pause.
+        if is_time {
+            self.counted = self.mover.net.now();
         }
         Ok(())
     }
