@@ -6,7 +6,7 @@
 
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { dirname, join } from 'node:path';
 
@@ -102,13 +102,40 @@ async function promote(page, cluster) {
 
 async function saveSetting(page) {
   await go(page, 'Settings');
+  const save = await page.getByRole('button', { name: 'Save', exact: true }).elementHandle();
   await page.getByLabel('barrier_deadline', { exact: true }).fill('3s');
   assert.equal(await page.getByLabel('migration_method').count(), 0, 'it has no effect');
+  await page.getByRole('button', { name: 'Discard' }).waitFor();
+  assert.equal(await save.textContent(), 'Save', 'a click that has begun must not discard');
   await press(page, 'Save');
   await told(page, 'The settings are saved.');
   await go(page, 'History');
   await page.getByText('settings: barrier_deadline = 3s').waitFor();
   await page.getByText('127.0.0.1, web page').first().waitFor();
+}
+
+/** An input keeps the focus when a banner above it, with or without a key, comes and goes. */
+async function keepFocus(page) {
+  const file = new URL('../../src/server/http/page/assets/dom.js', import.meta.url);
+  const source = readFileSync(file, 'utf8').replaceAll(/^export /gm, '');
+  const dom = await page.evaluateHandle(`(() => { ${source}; return { h, update }; })()`);
+  const lost = await dom.evaluate(({ h, update }) => {
+    const losesFocus = ([banner, form]) => {
+      const tree = (hasBanner) =>
+        h('div', {}, hasBanner && h('p', { 'data-key': banner }),
+          h('form', { 'data-key': form }, h('input', {})));
+      const root = document.body.appendChild(tree(false));
+      const input = root.querySelector('input');
+      input.focus();
+      update(root, tree(true));
+      update(root, tree(false));
+      const isLost = document.activeElement !== input;
+      root.remove();
+      return isLost;
+    };
+    return [['banner', 'form'], [null, 'form'], ['banner', null]].filter(losesFocus);
+  });
+  assert.deepEqual(lost, []);
 }
 
 /** Sends requests for one key until the page shows it, together with the client. */
@@ -589,6 +616,7 @@ async function test(browser) {
     await step('a plan evens the groups out', () => rebalance(page));
     await step('a replica becomes the master', () => promote(page, cluster));
     await step('a setting is saved, and the history names who did it', () => saveSetting(page));
+    await step('a banner does not take the focus away', () => keepFocus(page));
     await step('key names with markup stay text', () => showKeys(page, cluster));
     if (small) return checkAccess(page, 'light', ['groups']);
     await step('a hot key and a busy client are shown', () => findHotKey(page, cluster));

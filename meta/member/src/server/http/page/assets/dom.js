@@ -77,25 +77,42 @@ export function update(old, fresh) {
   return old;
 }
 
+/** What a child is recognised by. Otherwise "Save" could become "Discard" during a click. */
+const identityOf = (child) =>
+  keyOf(child) ?? (child.nodeName === 'BUTTON' ? `button ${child.textContent}` : null);
+
+/** For the children of `fresh` that `old` has too, the child of `old`. */
+function pairChildren(old, fresh) {
+  const unpaired = Map.groupBy(old.children, identityOf);
+  unpaired.delete(null);
+  const pairs = [...fresh.children]
+    .map((child) => [child, unpaired.get(identityOf(child))?.shift()]);
+  return new Map(pairs.filter(([, same]) => same));
+}
+
+/** Removes a node, and returns the one after it. */
+function drop(node) {
+  const after = node.nextSibling;
+  node.remove();
+  return after;
+}
+
 function updateChildren(old, fresh) {
-  const keyed = new Map();
-  for (const child of old.children) {
-    if (keyOf(child) !== null) keyed.set(keyOf(child), child);
-  }
+  const pairs = pairChildren(old, fresh);
+  const paired = new Set(pairs.values());
   let next = old.firstChild;
   for (const child of [...fresh.childNodes]) {
-    const key = keyOf(child);
-    const same = key === null ? next : keyed.get(key);
-    if (!same || (key === null && keyOf(same) !== null)) {
+    const same = pairs.get(child);
+    // What has gone is removed first, because an element that is moved loses the focus.
+    while (next && !paired.has(next) && (same || keyOf(next) !== null)) next = drop(next);
+    if (same) {
+      if (same !== next) old.insertBefore(same, next);
+      next = update(same, child).nextSibling;
+    } else if (next && keyOf(child) === null && !paired.has(next)) {
+      next = update(next, child).nextSibling;
+    } else {
       old.insertBefore(child, next);
-      continue;
     }
-    if (same !== next) old.insertBefore(same, next);
-    next = update(same, child).nextSibling;
   }
-  while (next) {
-    const after = next.nextSibling;
-    next.remove();
-    next = after;
-  }
+  while (next) next = drop(next);
 }
