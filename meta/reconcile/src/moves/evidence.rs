@@ -28,6 +28,9 @@ use super::walk::{Page, Walk};
 use super::{Member, Mover, Servers};
 use codis_client::{Connection, Net, Request, Value};
 
+/// Each takes a socket, and after a change of placement rules all groups ask each other at once.
+const WITNESSES_AT_A_TIME: usize = 8;
+
 /// Permission to delete a group's old copies. Only this module creates it.
 #[derive(Debug)]
 pub(super) struct Evidence {
@@ -370,7 +373,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let is_there = async |(place, run_id): &(GroupMaster, String)| {
             (self.open(place).await?.run_id == *run_id).then_some(()).ok_or(Trouble::Stale)
         };
-        join_all(evidence.witnesses.iter().map(is_there)).await.into_iter().collect()
+        for some in evidence.witnesses.chunks(WITNESSES_AT_A_TIME) {
+            join_all(some.iter().map(is_there)).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
     }
 }
 

@@ -134,6 +134,6 @@ mod tests {
     #[test]
     fn gentle_settings_allow_a_distant_server_as_many_keys_per_second_as_a_near_one() {
         assert_eq!(sweep(200_000, 0, Duration::from_millis(1)).0, COUNT_MAX);
-        assert_eq!(sweep(20_000, 0, Duration::from_millis(10)).0, 3 * COUNT_MIN);
+        assert_eq!(sweep(13_000, 0, Duration::from_millis(1)).0, 14 * COUNT_MIN);
     }
 }
