@@ -103,10 +103,17 @@ async function promote(page, cluster) {
 async function saveSetting(page) {
   await go(page, 'Settings');
   const save = await page.getByRole('button', { name: 'Save', exact: true }).elementHandle();
-  await page.getByLabel('barrier_deadline', { exact: true }).fill('3s');
+  const deadline = page.getByLabel('barrier_deadline', { exact: true });
+  await deadline.fill('junk');
   assert.equal(await page.getByLabel('migration_method').count(), 0, 'it has no effect');
   await page.getByRole('button', { name: 'Discard' }).waitFor();
   assert.equal(await save.textContent(), 'Save', 'a click that has begun must not discard');
+  await press(page, 'Save');
+  const error = page.locator('.note.bad');
+  await error.waitFor();
+  const [note, button] = await Promise.all([error.boundingBox(), save.boundingBox()]);
+  assert.ok(note.y + note.height <= button.y, 'the error does not cover the button');
+  await deadline.fill('3s');
   await press(page, 'Save');
   await told(page, 'The settings are saved.');
   await go(page, 'History');
@@ -114,8 +121,8 @@ async function saveSetting(page) {
   await page.getByText('127.0.0.1, web page').first().waitFor();
 }
 
-/** An input keeps the focus when a banner above it, with or without a key, comes and goes. */
-async function keepFocus(page) {
+/** An input keeps the focus when a banner comes and goes, and a select takes a new option. */
+async function redrawForms(page) {
   const file = new URL('../../src/server/http/page/assets/dom.js', import.meta.url);
   const source = readFileSync(file, 'utf8').replaceAll(/^export /gm, '');
   const dom = await page.evaluateHandle(`(() => { ${source}; return { h, update }; })()`);
@@ -136,6 +143,12 @@ async function keepFocus(page) {
     return [['banner', 'form'], [null, 'form'], ['banner', null]].filter(losesFocus);
   });
   assert.deepEqual(lost, []);
+  const chosen = await dom.evaluate(({ h, update }) => {
+    const select = (values) =>
+      h('select', {}, values.map((one) => h('option', { selected: one === values.at(-1) }, one)));
+    return update(select(['1', '2']), select(['1', '2', '3'])).value;
+  });
+  assert.equal(chosen, '3');
 }
 
 /** Sends requests for one key until the page shows it, together with the client. */
@@ -616,7 +629,7 @@ async function test(browser) {
     await step('a plan evens the groups out', () => rebalance(page));
     await step('a replica becomes the master', () => promote(page, cluster));
     await step('a setting is saved, and the history names who did it', () => saveSetting(page));
-    await step('a banner does not take the focus away', () => keepFocus(page));
+    await step('redrawing keeps the focus and the choice', () => redrawForms(page));
     await step('key names with markup stay text', () => showKeys(page, cluster));
     if (small) return checkAccess(page, 'light', ['groups']);
     await step('a hot key and a busy client are shown', () => findHotKey(page, cluster));

@@ -69,9 +69,11 @@ export function update(old, fresh) {
   for (const name of HANDLERS) {
     if (old[name] !== fresh[name]) old[name] = fresh[name];
   }
+  // A select forgets its value when the option moves to `old`.
+  const wanted = fresh.value;
   if (!isSame) updateChildren(old, fresh);
-  if ('value' in fresh && old !== document.activeElement && old.value !== fresh.value) {
-    old.value = fresh.value;
+  if ('value' in fresh && old !== document.activeElement && old.value !== wanted) {
+    old.value = wanted;
   }
   if ('checked' in fresh && old.checked !== fresh.checked) old.checked = fresh.checked;
   return old;
@@ -83,8 +85,11 @@ const identityOf = (child) =>
 
 /** For the children of `fresh` that `old` has too, the child of `old`. */
 function pairChildren(old, fresh) {
-  const unpaired = Map.groupBy(old.children, identityOf);
-  unpaired.delete(null);
+  const unpaired = new Map();
+  for (const child of old.children) {
+    const identity = identityOf(child);
+    if (identity !== null) unpaired.set(identity, [...unpaired.get(identity) ?? [], child]);
+  }
   const pairs = [...fresh.children]
     .map((child) => [child, unpaired.get(identityOf(child))?.shift()]);
   return new Map(pairs.filter(([, same]) => same));
