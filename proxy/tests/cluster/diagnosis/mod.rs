@@ -57,9 +57,9 @@ fn the_slow_log_tells_the_request_that_ran_from_those_that_waited() {
     assert!(bed.admin.run("slowlog").contains("note: the figures lack"));
 }
 
-/// Writes keys of four patterns, one of them with few and large keys. `ARGV[1]` is their number.
+/// Writes keys of four patterns, one of them with few and large keys. `ARGV` is their range.
 const FILL: &str = "\
-for i = 1, ARGV[1] do
+for i = ARGV[1], ARGV[2] do
   local function set(name, bytes, ...) redis.call('SET', name .. KEYS[1], ('v'):rep(bytes), ...) end
   if i % 500 == 0 then set('app:report:' .. i, 30000 + i % 7 * 5000)
   elseif i % 4 == 0 then redis.call('HSET', 'app:user:' .. i .. KEYS[1], 'name', ('n'):rep(i % 60))
@@ -77,12 +77,15 @@ return {#keys, bytes}";
 fn the_memory_of_each_pattern_is_estimated_on_replicas() {
     let mut bed = Bed::start(1);
     bed.sync();
-    let keys = sized(20_000, 500_000).to_string();
     for (servers, slot) in bed.servers.iter().zip([1, 1000]) {
         let mut master = servers[0].client();
         master.run("CONFIG SET lua-time-limit 100000");
         let tag = format!("{{{}}}", key_of(slot));
-        assert_eq!(master.call(&["EVAL", FILL, "1", &tag, &keys]).error(), None);
+        // One script for all keys could outlast the client's timeout.
+        for part in 0..sized(2, 50) {
+            let [first, last] = [part * 10_000 + 1, (part + 1) * 10_000].map(|it| it.to_string());
+            assert_eq!(master.call(&["EVAL", FILL, "1", &tag, &first, &last]).error(), None);
+        }
         // It is a copy of a key of the other group.
         master.call(&["SET", &format!("copy:{{{}}}", key_of(1001 - slot)), "v"]);
         assert_eq!(master.run("WAIT 1 0"), Value::Integer(1));
