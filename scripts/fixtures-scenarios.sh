@@ -9,6 +9,8 @@ scenarios=(stopped killed snapshot move move_barrier promotion promotion_barrier
 [ "$release" = cae2d55 ] || scenarios+=(placement placement_barrier import)
 [[ $release =~ ^(cae2d55|91a07b94|ce7263c9)$ ]] || scenarios+=(backups spare failover)
 if is_from_0_5; then scenarios+=(users losses functions standby); fi
+# It uses settings that only release 0.6 has.
+[ "$release" != 3699fdf7 ] || scenarios+=(settings)
 
 # The tag `big` is in slot 585. Its string and its list exceed the settings' limits for one piece.
 keys() {
@@ -331,4 +333,25 @@ scenario_standby() {
     echo "replicaof $(at_standby at 7403 CONFIG GET replicaof | tail -n 1)" \
         >>standby/servers/7403/redis.conf
     rm -f standby/servers/740[12]/dump.rdb
+}
+
+# Settings that later releases remove, in a snapshot, in the log after it, in backups, and in files.
+# The server 7404 follows the master of group 1 from outside, and `write_acks` includes it.
+scenario_settings() {
+    local program
+    admin config set --confirm compatibility=0.4 failover_max_lag=3s failover_keep_diverged=true \
+        migration_batch_time=300us script_keys=off
+    scenario_snapshot
+    admin config set --confirm failover_lag_wait=45s maint_notifications=false \
+        migration_big_elements=200 script_keys=report
+    start_server 7404
+    admin group add --gid 1 --addr "$host:7404"
+    admin group sync --addr "$host:7404" --confirm
+    admin group write-acks --gid 1 --replicas 2
+    admin group del --gid 1 --addr "$host:7404" --confirm
+    await status_has '.epoch == .proxies.proxies[0].model.acked_epoch'
+    seq 20 | sed 's/.*/SET confirmed:& &/' | write_to "$proxy_port"
+    admin backup create --to "$stores/single" --wait
+    admin export >export.toml
+    for program in meta proxy; do "$bin/codis-$program" --default-config >"default-$program.toml"; done
 }

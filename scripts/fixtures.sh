@@ -16,6 +16,7 @@
 #   servers/PORT/           redis.conf and dump.rdb of each server
 #   import.state            the progress of an import, in the scenario `import`
 #   single/, scheduled/, continuous/   stores of backups of the data, in the scenario `backups`
+#   export.toml, default-*.toml        the output of `export` and `--default-config`, in the scenario `settings`
 #   standby/                the second site in the scenario `standby`, laid out like the first
 #   expected/               what the release reported last
 #
@@ -160,7 +161,7 @@ make_fixture() {
     host=127.$((sum % 200 + 20)).$((sum / 200 % 256)).$2
     mkdir expected
     echo "$host" >host
-    if [ "$1" = snapshot ]; then
+    if [[ $1 =~ ^(snapshot|settings)$ ]]; then
         member_port=7421
         start_member founder 7421
     else
