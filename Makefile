@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help run test test-full lint fmt bench bench-meta bench-moves bench-failover bench-hot-keys bench-scripts \
 	bench-backup bench-import bench-standby bench-overload bench-write-acks bench-users bench-instructions soak fleet \
-	bench-keys audit clients fuzz proto commands settings problems operations compatibility metrics interfaces behaviour package \
+	bench-keys audit clients fuzz proto commands settings problems operations metrics interfaces package \
 	fixtures mutations
 
 # If make dies for any reason, the kernel signals the script that replaces the recipe.
@@ -45,17 +45,11 @@ problems: ## Regenerate the table of docs/reference/problems.md from meta/proble
 operations: ## Regenerate the table of docs/reference/operations.md from meta/state/src/operations/table.rs
 	CODIS_WRITE_OPERATIONS=1 T=the_page_of_operations scripts/test.sh small
 
-compatibility: ## Regenerate the table of docs/reference/release-compatibility.md from meta/state/src/compatibility.rs
-	CODIS_WRITE_COMPATIBILITY=1 T=the_page_of_compatibility scripts/test.sh small
-
 metrics: ## Regenerate docs/reference/metrics.md from what the programs export
 	CODIS_WRITE_METRICS=1 T=the_page_of_metrics scripts/test.sh small
 
-interfaces: ## Add the interfaces of this build, or of the programs in the folder OF, to the list that tests check
-	CODIS_WRITE_INTERFACES=1 CODIS_INTERFACES_OF="$(abspath $(OF))" T=no_promised_item scripts/test.sh small
-
-behaviour: ## Record what the programs of a release say in many situations; RELEASE=0.4
-	@scripts/record-behaviour.sh $(RELEASE)
+interfaces: ## Regenerate meta/tests/interfaces/promised.txt, the snapshot of the public interfaces
+	CODIS_WRITE_INTERFACES=1 T=the_interfaces_are scripts/test.sh small
 
 bench-instructions: ## Compare the engine's instructions per request with bench/instructions.txt
 	@bench/instructions.sh
@@ -104,13 +98,13 @@ bench-failover: ## Failovers beside Sentinel, and between regions; hours, or les
 package: ## Build a Debian package in target/package; see docs/operating/install.md for other ways to install
 	@scripts/package.sh
 
-fixtures: ## Keep what the programs of RELEASE=0.4 store, as fixtures for the tests of later releases
+fixtures: ## Keep what the programs of RELEASE=0.6 store, as fixtures for the tests of later releases
 	@scripts/fixtures.sh $(RELEASE)
 
 soak: ## Run long fault tests, checks and simulations; CODIS_FAULT_SECONDS=600, SEEDS=1000000
 	@scripts/soak.sh
 
-fleet: ## Run random histories on real servers; SEEDS=100, SEED=first, PAIRS=1, RELEASE=0.4 or OF=FOLDER
+fleet: ## Run random histories on real servers; SEEDS=100, SEED=first, PAIRS=1, RELEASE=0.6 or OF=FOLDER
 	@$(BOUND) scripts/fleet.sh
 
 mutations: ## Break each guarantee in the work tree for a moment, and expect a test to fail; GUARANTEE=3

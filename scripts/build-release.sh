@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the programs of a release or a commit, and prints their folder: build-release.sh 0.4
+# Builds the programs of a release or a commit, and prints their folder: build-release.sh 0.6
 # They are kept with their sources in ${XDG_CACHE_HOME:-~/.cache}/codis/releases.
 set -euo pipefail
 cd "$(dirname "$0")/.."

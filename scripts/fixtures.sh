@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make fixtures RELEASE=0.4`: runs the programs of a release, and keeps what they stored in
+# `make fixtures RELEASE=0.6`: runs the programs of a release, and keeps what they stored in
 # proxy/tests/stored/fixtures/COMMIT. The test `stored` opens these files with today's programs.
 #
 #   scripts/fixtures.sh RELEASE [SCENARIO...]
@@ -30,7 +30,7 @@ fail() {
     exit 1
 }
 
-[ -n "${1:-}" ] || fail "name a release: make fixtures RELEASE=0.4"
+[ -n "${1:-}" ] || fail "name a release: make fixtures RELEASE=0.6"
 release=$(scripts/release-commit.sh "$1")
 shift
 scripts/install.sh redis-server=redis-server redis-cli=redis-tools jq=jq curl=curl xz=xz-utils

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Upgrades a running product member by member and proxy by proxy, and goes back on the way.
-#
-#   rolling-upgrade.sh OLD_PROGRAMS NEW_PROGRAMS
+# It starts with the previous release. CODIS_LOADTEST_BINARY names codis-loadtest, next to the other
+# new programs.
 #
 # Slots move and masters change before, during and after the upgrade. `codis-loadtest check` runs
 # all the time, and must find no lost write. During each step, further clients use the proxies that
 # are not being replaced. They must get no error and lose no connection, unless a master is killed.
 set -euo pipefail
 
-old=$(realpath "${1:?give the folder with the programs of the old release}")
-new=$(realpath "${2:?give the folder with the programs of the new release}")
+old=$("$(dirname "$0")/build-release.sh" 0.6)
+new=$(dirname "$(realpath "${CODIS_LOADTEST_BINARY:?names codis-loadtest}")")
 host=127.$((RANDOM % 200 + 20)).$((RANDOM % 256)).$((RANDOM % 250 + 1))
 folder=$(mktemp -d)
 cd "$folder"
@@ -130,14 +130,6 @@ step() {
     verdict step '.errors == 0 and .lost_connections == 0'
 }
 
-# The highest cluster version of the new programs, as a member of their own reports it.
-new_version() {
-    printf '%s\n' "admin_addr = \"$host:7604\"" 'data_dir = "alone"' >alone.toml
-    start alone "$new/codis-meta" --ncpu=1 -c alone.toml
-    CODIS_META=$host:7604 status_has .upgrade.version_max
-    stop alone
-}
-
 leader() { await admin meta transfer --to "$1" && await status_has ".members.leader == $1"; }
 version_has_risen() { status_has '.upgrade | .cluster_version == .version_max'; }
 moves_end() { await status_has 'all(.slots.slots[]; .action == null)'; }
@@ -169,10 +161,9 @@ move_and_promote() {
     promote 2
 }
 
-# Kills a master, if the cluster version has failovers. The clients of its slots get errors.
+# Kills a master. The clients of its slots get errors.
 crash() {
     local master
-    [ "$has_failover" ] || return 0
     printf '%-72s' "a master is killed $1"
     follows 1
     # The leader needs a moment to see that the replica keeps up.
@@ -192,13 +183,13 @@ crash() {
 take_over_a_move() {
     admin config set migration_interval=200ms migration_async_numkeys=20
     move 600 899
-    await status_has 'any(.slots.slots[].action; .migrating or .copying)'
+    await status_has 'any(.slots.slots[].action; .copying)'
     sleep 1
     leader 1
     admin config set migration_interval=0s migration_async_numkeys=500
     moves_end
     promote 2
-    [ -z "$raises" ] || status_has 'any(.warnings[]; contains("half done"))' >/dev/null ||
+    status_has 'any(.warnings[]; contains("half done"))' >/dev/null ||
         fail "status is silent"
 }
 
@@ -224,7 +215,7 @@ first_proxy() {
 }
 
 last_proxy() {
-    [ -z "$raises" ] || ! version_has_risen >/dev/null ||
+    ! version_has_risen >/dev/null ||
         fail "the version has risen although a proxy is old"
     proxy 2 "$new"
     await version_has_risen
@@ -242,7 +233,6 @@ for group in 1 2; do
 done
 # The programs share a few cores.
 admin config set barrier_deadline=10s
-has_failover=$("$new/codis-admin" config get | grep -c failover_after | grep -v '^0$' || true)
 proxy 1 "$old"
 proxy 2 "$old"
 {
@@ -256,8 +246,6 @@ step "the old release moves slots and promotes" "7701 7702" move_and_promote 0
 crash "before the upgrade"
 leader 2
 step "a follower is upgraded" "7701 7702" replace_member 1 "$new"
-# Empty if both releases have the same cluster version.
-raises=$(status_has '.upgrade.cluster_version // 0' | grep -vx "$(new_version)" || true)
 step "the old leader moves slots and promotes" "7701 7702" move_and_promote 400
 step "the new member takes over in the middle of a move" "7701 7702" take_over_a_move
 crash "under a new leader with old followers"
@@ -266,7 +254,7 @@ step "all members are upgraded" "7701 7702" all_members
 step "the first proxy is upgraded, goes back, and is upgraded again" 7702 first_proxy
 step "the last proxy is upgraded" 7701 last_proxy
 step "the new release moves slots and promotes" "7701 7702" move_and_promote 900
-has_failover=yes crash "after the upgrade"
+crash "after the upgrade"
 
 printf '%-72s' "the whole run"
 verdict whole '.operations > 0'
@@ -274,13 +262,12 @@ seq $keys | sed 's/.*/GET key:&/' | through 7702 | cmp - <(seq $keys) || fail "k
 [ "$(through 7701 STRLEN '{x}large')" = 3000003 ] || fail "the large key is not whole"
 [ -z "$(through 7701 KEYS '*__codis*')" ] || fail "clients see reserved keys"
 format=$(status_has .upgrade.cluster_version)
-if [ -z "$raises" ]; then
-    step "a member goes back after the upgrade, leads, and moves slots" "7701 7702" go_back
-else
-    stop member3
-    if timeout 20 "$old/codis-meta" -c member3.toml 2>&1 | tee refusal.log >/dev/null ||
-        ! grep -q "format $format" refusal.log; then
-        fail "the old release does not refuse the upgraded data directory"
-    fi
+stop member3
+if timeout 20 "$old/codis-meta" -c member3.toml 2>&1 | tee refusal.log >/dev/null ||
+    ! grep -q "format $format" refusal.log; then
+    fail "the old release does not refuse the upgraded data directory"
 fi
-echo "the upgrade from $1 has lost nothing"
+stop proxy2
+start proxy2 "$old/codis-proxy" --ncpu=1 -c proxy2.toml
+await grep -i "upgrade" proxy2.log
+echo "the upgrade has lost nothing"

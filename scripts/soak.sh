@@ -21,14 +21,13 @@
 # - The property tests. PROPTEST_CASES sets the number of cases (10,000).
 # - Every button of the web page.
 # - A proxy that is replaced under the load of 1,000 clients, none of which may get an error.
-# - A rolling upgrade from each released commit, under checked load.
 # - Servers, proxies, users and clients that come and go. CODIS_CHURN_SECONDS sets the duration (an
 #   hour). Memory, sockets, metrics and the state must level off.
 #
 # SEED repeats an earlier run. By default it comes from the clock, so that each run is new.
 #
 # `scripts/soak.sh faults`, `simulation`, `moves`, `differential`, `epoll`, `servers`, `check`,
-# `injection`, `clients`, `page`, `properties`, `upgrade`, `releases` or `churn` runs a single part.
+# `injection`, `clients`, `page`, `properties`, `upgrade` or `churn` runs a single part.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -128,16 +127,6 @@ upgrade() {
     "$target/python/bin/python" loadtest/clients/python/upgrade.py "$target/release/codis-proxy"
 }
 
-releases() {
-    scripts/install.sh redis-server=redis-server redis-cli=redis-tools jq=jq
-    cargo build --locked --workspace --bins
-    local log release
-    for log in meta/state/tests/state/released/*.gz; do
-        release=$(scripts/build-release.sh "$(basename "$log" .gz)")
-        scripts/rolling-upgrade.sh "$release" "${CARGO_TARGET_DIR:-target}/debug"
-    done
-}
-
 churn() {
     scripts/install.sh redis-server=redis-server
     cargo build --locked --workspace --bins
@@ -161,19 +150,17 @@ clients)
     ;;
 page) page ;;
 upgrade) upgrade ;;
-releases) releases ;;
 churn) churn ;;
 all)
     # Each part is a separate process: in `a && b`, bash ignores `set -e` within the function `a`.
     for part in faults simulation moves differential epoll servers check injection clients page \
-        properties upgrade releases churn; do
+        properties upgrade churn; do
         SEED=$seed scripts/soak.sh "$part"
     done
     ;;
 *)
     echo "usage: scripts/soak.sh [PART]; the parts are faults, simulation, moves, differential," \
-        "epoll, servers, check, injection, clients, page, properties, upgrade, releases and" \
-        "churn" >&2
+        "epoll, servers, check, injection, clients, page, properties, upgrade and churn" >&2
     exit 2
     ;;
 esac

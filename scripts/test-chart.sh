@@ -96,8 +96,8 @@ scenario() {
         local packages=(kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd)
         PATH=$(scripts/conda.sh kubernetes "${packages[@]}"):$PATH
     fi
-    if [[ $1 == *_0_[45] ]]; then
-        FORMER_PROGRAMS=$(scripts/build-release.sh "0.${1##*_}")
+    if [ "$1" = upgrades_from_0_6 ]; then
+        FORMER_PROGRAMS=$(scripts/build-release.sh 0.6)
         export FORMER_PROGRAMS FORMER_CHART=$FORMER_PROGRAMS/../../packaging/helm/codis
     elif [ "$1" = backs_up_and_restores ]; then
         scripts/servers.sh install seaweedfs

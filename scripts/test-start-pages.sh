@@ -2,8 +2,6 @@
 # Runs the commands of the pages in docs/start as they are written. CODIS_LOADTEST_BINARY names
 # codis-loadtest, next to the other programs, so that nothing is built here.
 #
-#   test-start-pages.sh [MANUAL]    MANUAL is an archive with the pages of an earlier release
-#
 # Every command of an `sh` block must succeed. In a `console` block, the lines after `$ ` must print
 # the other lines. A comment `<!-- test: FUNCTION ARGUMENT... -->` before a block names a function
 # of this script that runs it.
@@ -74,7 +72,7 @@ follow() {
         /^```(sh|console)$/ {
             file = folder "/block-" NR
             print (/console/ ? "console" : runner ? runner : "here"), "\"" file "\""
-        }' "$CODIS_MANUAL/docs/start/$1.md" >steps
+        }' "$repository/docs/start/$1.md" >steps
     [ -s steps ] || fail "docs/start/$1.md has no commands"
     set +u # as in a terminal
     here ./steps
@@ -142,11 +140,6 @@ unset MAKEFLAGS MFLAGS MAKELEVEL REDISCLI_AUTH CODIS_META CODIS_AUTH CODIS_TLS_C
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-export CODIS_MANUAL=$repository
-if [ $# -gt 0 ]; then
-    CODIS_MANUAL=$scratch
-    tar -xf "$1" -C "$CODIS_MANUAL"
-fi
 isolated=(unshare --net --pid --fork --kill-child --mount-proc)
 "${isolated[@]}" true 2>/dev/null || isolated+=(--map-root-user)
 

@@ -46,9 +46,9 @@ if [ -z "$pattern" ]; then
     [ "$size" = small ] || servers+=(seaweedfs)
     # The report has one line for all tests that lack them.
     ! command -v micromamba >/dev/null || scripts/servers.sh install "${servers[@]}" || true
-    # Within a test of the Helm chart, this build would use up its time.
+    # Within a test of an upgrade, this build would use up its time.
     if [[ $size:${parts[*]} == full:*main* ]]; then
-        for release in 0.4 0.5; do scripts/build-release.sh $release >/dev/null || true; done
+        scripts/build-release.sh 0.6 >/dev/null || true
     fi
 fi
 # Some tests have 10,000 connections. They report an error if this limit is too low.

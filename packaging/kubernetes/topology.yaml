@@ -47,7 +47,7 @@ spec:
               value: |
                 {
                   "advertise": [],
-                  "allowDowntime": null,
+                  "allowDowntime": false,
                   "allowEviction": false,
                   "allowExpiry": false,
                   "firstServer": "codis-group-1-0.codis-server:6379",
@@ -94,7 +94,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: codis-apply-4dd878b5
+  name: codis-apply-1c0aca5f
 spec:
   backoffLimit: 20
   template:
@@ -114,13 +114,7 @@ spec:
       containers:
         - name: apply
           image: codis
-          command:
-            - sh
-            - -c
-            - |
-              codis-admin help helm >/dev/null 2>&1 && exec codis-admin --timeout=120 helm after
-              echo "error: these programs are older than the chart: set image to a newer release" >&2
-              exit 1
+          command: [codis-admin, --timeout=120, helm, after]
           env:
             - name: CODIS_AUTH
               valueFrom:
@@ -131,7 +125,7 @@ spec:
               value: |
                 {
                   "advertise": [],
-                  "allowDowntime": null,
+                  "allowDowntime": false,
                   "allowEviction": false,
                   "allowExpiry": false,
                   "firstServer": "codis-group-1-0.codis-server:6379",

@@ -34,7 +34,7 @@ def eventually(what: str, holds: Callable[[], object]) -> None:
 
 def folder_of(image: str) -> str:
     """Where the programs of an image are. The machine's own Redis stands for an older server."""
-    if image in ("codis:0.4", "codis:0.5"):
+    if image == "codis:0.6":
         return "/opt/former"
     return {"codis": "/opt/codis", "redis": "/usr/bin"}.get(image.split(":")[0], "/opt/server/bin")
 

@@ -290,25 +290,9 @@ def changes_the_password() -> None:
     )
 
 
-def upgrades_from_0_4() -> None:
-    release = Release().install(os.environ["FORMER_CHART"], image="codis:0.4")
+def upgrades_from_0_6() -> None:
+    release = Release().install(os.environ["FORMER_CHART"], image="codis:0.6")
     release.settle()
-    with checked_load(release.connect) as errors:
-        release.upgrade(image="codis:next", lookUpZones=True)
-        # Its pods have no hook that hands over, so the writes in flight may fail.
-        assert len([it for it in errors if it != DISCONNECTED]) <= 4, errors
-    # A proxy of 0.4 that stops during an election tells nobody of its end.
-    eventually(
-        "all is well", lambda: release.remove_lost_proxies() and not release.status().returncode
-    )
-    release.settle()
-    eventually("any node or zone may fail", lambda: not fatal_losses(release))
-
-
-def upgrades_from_0_5() -> None:
-    release = Release().install(os.environ["FORMER_CHART"], image="codis:0.5")
-    release.settle()
-    release.assert_refused("set image to a newer release")
     with checked_load(release.connect) as errors:
         # The old pods stop with the new scripts, perhaps before there is a new leader.
         old = release.servers()
@@ -318,41 +302,6 @@ def upgrades_from_0_5() -> None:
     eventually(
         "all is well", lambda: release.remove_lost_proxies() and not release.status().returncode
     )
-
-
-def keeps_the_pipelines_of_0_4() -> None:
-    release = Release("a").install(
-        os.environ["FORMER_CHART"],
-        image="codis:0.4",
-        groups=1,
-        replicas=0,
-        proxy={"count": 1},
-        server=config('rename-command BGSAVE ""'),
-    )
-    fill(release)
-    # Members that must be spread would wait for this node.
-    release.nodes.add("node-1", "a")
-    succeed("kubectl", "taint", "node", "node-1", "reserved:NoSchedule")
-    release.assert_refused("set image to a newer release")
-    release.assert_refused("set replicas=1", image="codis:next", server={"allowDowntime": False})
-    release.upgrade(image="codis:next")
-    assert_filled(release)
-
-    def upgrade(**values: object) -> None:
-        done = release.try_upgrade("--wait-for-jobs", "--timeout=120s", **values)
-        assert done.returncode == 0, done.stdout
-
-    def numkeys() -> str:
-        return release.admin("config get migration_async_numkeys")["settings"][0]["value"]
-
-    upgrade(settings={"migration_async_numkeys": 77}, server={"maxmemory": "1gb"})
-    eventually("it is set", lambda: numkeys() == "77")
-    release.roll_back()
-    release.admin("slots pause")
-    upgrade(groups=2)
-    eventually("slots still have to move", lambda: release.admin("slots status")["moves"])
-    assert numkeys() == "77"
-    assert_filled(release)
 
 
 def needs_only_its_namespace() -> None:
@@ -384,8 +333,9 @@ def needs_only_its_namespace() -> None:
     assert zones_after(limited, "--set=lookUpZones=false") == []
 
     assert are_members_apart_after()
-    # The chart of 0.4 lacks it.
-    succeed("kubectl", "delete", "configmap", "codis-zones")
+    # An earlier chart may have recorded this default.
+    recorded = json.dumps({"data": {"meta.antiAffinity": "preferred"}})
+    succeed("kubectl", "patch", "configmap", "codis-zones", "--patch", recorded)
     assert not are_members_apart_after()
     assert are_members_apart_after("--set=meta.antiAffinity=required")
     assert not are_members_apart_after()

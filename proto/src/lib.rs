@@ -3,10 +3,6 @@
 //!
 //! Maps are `BTreeMap`s, so that equal messages have the same encoding.
 
-mod deprecated;
-
-pub use deprecated::*;
-
 /// Every .proto file as an encoded `FileDescriptorSet`, for server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 

@@ -38,6 +38,7 @@ fn generate(to: &Path) -> Result<(), Box<dyn Error>> {
         // Made once, sent to many.
         .bytes(".codis.link.v1.MemberMessage")
         .bytes(".codis.member.v1.Packet")
+        .type_attribute(".codis.problem.v1.Phrase", "#[derive(Eq, Hash, PartialOrd, Ord)]")
         .client_mod_attribute(".", GRPC_ONLY)
         .server_mod_attribute(".", GRPC_ONLY)
         .out_dir(to)

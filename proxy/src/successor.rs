@@ -360,7 +360,7 @@ impl Inheritance {
         self.take(SLOTS, "").map(|file| io::read_to_string(File::from(file)))
     }
 
-    /// Takes the sentinels of the predecessor. Older releases leave none.
+    /// Takes the sentinels of the predecessor.
     ///
     /// # Errors
     /// A sentence: the list cannot be read.

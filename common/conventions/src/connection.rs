@@ -3,11 +3,6 @@
 //!
 //! Only the process id decides which connections may stay. The token is for people, because two
 //! processes may have the same one.
-//!
-//! Under cluster version 1 the name is `codis-proxy:<token>:<epoch>`, and the token stands for the
-//! process.
-
-use sha2::{Digest as _, Sha256};
 
 const PREFIX: &str = "codis-proxy:";
 
@@ -21,19 +16,6 @@ pub fn bearer(token: &str, process: u64) -> String {
 #[must_use]
 pub fn name(bearer: &str, epoch: u64) -> String {
     format!("{PREFIX}{bearer}:{epoch}")
-}
-
-/// The same under cluster version 1.
-#[must_use]
-pub fn name_v1(bearer: &str, epoch: u64) -> String {
-    name(bearer.split(':').next().unwrap_or(bearer), epoch)
-}
-
-/// The process id that stands for a token in the names of cluster version 1.
-#[must_use]
-pub fn process_v1(token: &str) -> u64 {
-    let digest = Sha256::digest(token);
-    u64::from_le_bytes(*digest.first_chunk().expect("a SHA-256 has 32 bytes"))
 }
 
 /// The parts of a connection's name.
@@ -53,7 +35,8 @@ pub fn parse(name: &str) -> Option<Named<'_>> {
     let (bearer, epoch) = name.strip_prefix(PREFIX)?.rsplit_once(':')?;
     let (token, process) = match bearer.rsplit_once(':') {
         Some((token, process)) => (token, u64::from_str_radix(process, 16).ok()?),
-        None => (bearer, process_v1(bearer)),
+        // A proxy of release 0.1 that was not stopped must be fenced like any unknown process.
+        None => (bearer, 0),
     };
     Some(Named { token, process, epoch: epoch.parse().ok()? })
 }
@@ -71,13 +54,5 @@ mod tests {
         for other in ["", "a", "codis-proxy:", "codis-proxy:a", "codis-proxy:a:1:", "x:a:1:4"] {
             assert_eq!(parse(other), None, "{other}");
         }
-    }
-
-    #[test]
-    fn the_token_stands_for_the_process_in_a_name_of_version_1() {
-        let named = name_v1(&bearer("a", 9), 4);
-        assert_eq!(named, "codis-proxy:a:4");
-        assert_eq!(parse(&named), Some(Named { token: "a", process: process_v1("a"), epoch: 4 }));
-        assert_ne!(process_v1("a"), process_v1("b"));
     }
 }

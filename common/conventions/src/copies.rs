@@ -9,7 +9,7 @@
 //! users to files, from which a later run, or another server, may load them.
 //!
 //! The seal is not checked, because no client can make a user. So a copy counts for programs with
-//! another password too, while that is being changed. Earlier releases do check it.
+//! another password too, while that is being changed.
 
 use crate::fence::{Fence, seal};
 use crate::reserved::FENCE_KEY;

@@ -5,9 +5,6 @@
 //! seal is a checksum over the key, the other parts and a secret. A client's script can write to
 //! the key, but without the secret it cannot make the seal. A value without a valid seal counts as
 //! absent.
-//!
-//! The cluster version decides the format of all reserved keys. Under version 1 the value is only
-//! the epoch.
 
 use sha1::{Digest as _, Sha1};
 use sha2::Sha256;
@@ -40,9 +37,9 @@ impl<'a> Fence<'a> {
         })
     }
 
-    /// Parses a value of cluster version 1.
+    /// Parses a value that release 0.1 has written.
     #[must_use]
-    pub fn parse_v1(value: &str) -> Option<Self> {
+    pub fn parse_plain(value: &str) -> Option<Self> {
         Some(Self { epoch: value.parse().ok()?, run: "", group: 0 })
     }
 

@@ -346,7 +346,7 @@ impl History {
         }
         self.check_losses(events, &before)?;
         operator::acknowledge_risks(&self.cluster, &self.healed.status, false)?;
-        // Otherwise `status --check` would fail whatever happens next. Release 0.4 has no list.
+        // Otherwise `status --check` would fail whatever happens next.
         if self.healed.status.reports(&["loss acknowledge"]) {
             self.cluster.must("loss acknowledge --all")?;
         }

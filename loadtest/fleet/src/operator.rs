@@ -211,7 +211,7 @@ pub(crate) fn acknowledge_restarts(cluster: &Cluster, status: &Status) -> Checke
 
 /// Checks that `status` says so if `write_acks` cannot hold, and accepts all risks of the setup.
 pub(crate) fn acknowledge_risks(cluster: &Cluster, status: &Status, is_first: bool) -> Checked {
-    let Some(codes) = &status.risks else { return Ok(()) };
+    let codes = &status.risks;
     let is_void = cluster.setup.write_acks && cluster.setup.config_renamed;
     if is_first && is_void != codes.iter().any(|code| code == "WriteAcksUnprotected") {
         return Err(Rule::NamedLoss.broken(format!("status reports the risks {codes:?}")));

@@ -10,8 +10,8 @@ pub(crate) struct Status {
     pub(crate) problems: Vec<String>,
     /// The losses that it names: the group, and the whole problem.
     pub(crate) losses: Vec<(u64, String)>,
-    /// The codes of the risks that can be acknowledged; `None` before release 0.5.
-    pub(crate) risks: Option<Vec<String>>,
+    /// The codes of the risks that can be acknowledged.
+    pub(crate) risks: Vec<String>,
     pub(crate) groups: Vec<Group>,
     pub(crate) slots: Vec<Slot>,
     pub(crate) proxies_connected: usize,
@@ -74,12 +74,10 @@ impl Status {
             parts.map(|part| text(&part["text"])).collect::<Vec<_>>()
         };
         let warnings = list(&status["warnings"]).map(text);
-        let codes =
-            |risks: &Value| Vec::from_iter(list(&risks["open"]).map(|it| text(&it["code"])));
-        let risks = status.get("risks").map(codes);
+        let risks = Vec::from_iter(list(&status["risks"]["open"]).map(|it| text(&it["code"])));
         let is_loss = |it: &&Value| {
             text(&it["effect"]).to_lowercase().ends_with("data_loss")
-                && !risks.iter().flatten().any(|code| it["code"] == *code)
+                && !risks.iter().any(|code| it["code"] == *code)
         };
         let loss = |it: &Value| Some((it["subject"]["gid"].as_u64()?, it.to_string()));
         Ok(Self {

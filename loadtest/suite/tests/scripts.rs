@@ -55,11 +55,8 @@ fn the_start_pages_work_as_written() {
 
 #[test]
 #[ignore = "runs in make test-full"]
-fn the_start_pages_of_earlier_releases_work_as_written() {
-    let folder = "meta/tests/interfaces/behaviour/manuals";
-    for release in ["0.3", "0.4", "0.5"] {
-        passes_in_namespaces(&format!("scripts/test-start-pages.sh {folder}/{release}.tar.xz"));
-    }
+fn a_rolling_upgrade_from_the_previous_release_loses_nothing() {
+    passes(&mut command("scripts/rolling-upgrade.sh"));
 }
 
 #[test]
@@ -111,14 +108,8 @@ fn in_kubernetes_the_helm_chart_changes_the_password() {
 
 #[test]
 #[ignore = "runs in make test-full"]
-fn in_kubernetes_the_helm_chart_upgrades_from_0_4() {
-    passes_in_namespaces("scripts/test-chart.sh upgrades_from_0_4");
-}
-
-#[test]
-#[ignore = "runs in make test-full"]
-fn in_kubernetes_the_helm_chart_upgrades_from_0_5() {
-    passes_in_namespaces("scripts/test-chart.sh upgrades_from_0_5");
+fn in_kubernetes_the_helm_chart_upgrades_from_0_6() {
+    passes_in_namespaces("scripts/test-chart.sh upgrades_from_0_6");
 }
 
 #[test]
@@ -143,12 +134,6 @@ fn in_kubernetes_the_helm_chart_installs_and_uninstalls_without_helm() {
 #[ignore = "runs in make test-full"]
 fn in_kubernetes_the_helm_chart_needs_only_its_namespace() {
     passes_in_namespaces("scripts/test-chart.sh needs_only_its_namespace");
-}
-
-#[test]
-#[ignore = "runs in make test-full"]
-fn in_kubernetes_the_helm_chart_keeps_the_pipelines_of_0_4() {
-    passes_in_namespaces("scripts/test-chart.sh keeps_the_pipelines_of_0_4");
 }
 
 #[test]

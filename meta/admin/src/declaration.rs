@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use codis_member::users::{hash_passwords, megabytes};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
-use codis_state::compatibility::Compatibility;
+use codis_state::migration::settings::skip_note;
 use codis_state::placement::{extended, programs, whole_database};
 use serde::Deserialize;
 use toml::Value;
@@ -98,23 +98,13 @@ struct Rule {
     whole: bool,
 }
 
-/// What decides which rules the name of a program stands for.
-#[derive(Default)]
-pub(crate) struct Product {
-    pub(crate) compatibility: Compatibility,
-    pub(crate) rules: Vec<meta::PlacementRule>,
-}
-
 impl Rule {
-    fn rules(self, product: &Product) -> Result<Vec<meta::PlacementRule>, String> {
+    fn rules(self) -> Result<Vec<meta::PlacementRule>, String> {
         match self {
             Self { program: Some(name), db: None, keys: None, tag: None, whole: false } => {
                 let meant =
                     programs().iter().filter(|it| [&*it.name, ALL_PROGRAMS].contains(&&*name));
-                let rules: Vec<_> = meant
-                    .flat_map(|it| it.rules_in(product.compatibility, &product.rules))
-                    .cloned()
-                    .collect();
+                let rules: Vec<_> = meant.flat_map(|it| &it.rules).cloned().collect();
                 let names = || programs().iter().map(|it| &*it.name).collect::<Vec<_>>().join(", ");
                 match rules.is_empty() {
                     true => Err(format!(
@@ -155,17 +145,19 @@ fn texts(
     let text = |(name, value)| match value {
         Value::String(text) => Ok((name, text)),
         Value::Integer(number) => Ok((name, number.to_string())),
-        Value::Float(release) if name == codis_state::compatibility::SETTING => {
-            Ok((name, release.to_string()))
-        }
         Value::Boolean(is_on) => Ok((name, booleans[usize::from(is_on)].to_owned())),
         _ => Err(format!("{name} must be a text, a whole number, true or false")),
     };
     values.into_iter().map(text).collect()
 }
 
-/// Reads a file. The error says what is wrong, and where.
-pub(crate) fn parse(text: &str, product: &Product) -> Result<api::Declaration, String> {
+/// Reads the file with this name.
+pub(crate) fn read(name: &str, text: &str) -> Result<api::Declaration, crate::Failure> {
+    parse(text).map_err(|why| crate::Failure::Said(format!("cannot use {name}: {why}")))
+}
+
+/// Parses a file. The error says what is wrong, and where.
+pub(crate) fn parse(text: &str) -> Result<api::Declaration, String> {
     if text.trim().is_empty() {
         return Err("it is empty; `codis-admin export` prints a complete file".into());
     }
@@ -173,7 +165,7 @@ pub(crate) fn parse(text: &str, product: &Product) -> Result<api::Declaration, S
     if text.ends_with(|last: char| last.is_ascii_digit()) {
         return Err("it ends in a number without a line break, so it may be cut off".into());
     }
-    let file: File = toml::from_str(text).map_err(|error| {
+    let mut file: File = toml::from_str(text).map_err(|error| {
         let Some(span) = error.span() else { return error.to_string().trim_end().to_owned() };
         let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
         match codis_service::config::odd_space(text, span.start) {
@@ -183,6 +175,10 @@ pub(crate) fn parse(text: &str, product: &Product) -> Result<api::Declaration, S
             None => error.to_string().trim_end().to_owned(),
         }
     })?;
+    file.settings.retain(|name, value| {
+        let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        skip_note(name, &value).inspect(|note| eprintln!("note: {note}")).is_none()
+    });
     let server = |Server { addr, zone, group }| {
         Ok(api::DeclaredServer {
             addr: codis_service::address::plain(&addr)?,
@@ -191,8 +187,7 @@ pub(crate) fn parse(text: &str, product: &Product) -> Result<api::Declaration, S
         })
     };
     let placement = file.placement.map(|entries| {
-        let rules =
-            entries.into_iter().map(|rule| rule.rules(product)).collect::<Result<Vec<_>, _>>()?;
+        let rules = entries.into_iter().map(Rule::rules).collect::<Result<Vec<_>, _>>()?;
         Ok::<_, String>(meta::goal::Rules { rules: extended(&[], &rules.concat()) })
     });
     let users = file.users.map(|all| all.into_iter().map(User::declared).collect::<Result<_, _>>());
@@ -224,9 +219,7 @@ pub(crate) fn show(declared: &api::Declaration) -> String {
     }
     lines.push("]\n\nplacement = [".to_owned());
     let mut rules = declared.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
-    let stored = rules;
-    let named =
-        || programs().iter().map(|it| (&*it.name, it.rules_in(Compatibility::default(), stored)));
+    let named = || programs().iter().map(|it| (&*it.name, &it.rules[..]));
     let all: Vec<_> = named().flat_map(|(_, rules)| rules).cloned().collect();
     let all = extended(&[], &all);
     while let Some(first) = rules.first() {
@@ -267,10 +260,6 @@ pub(crate) fn show(declared: &api::Declaration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn parse(text: &str) -> Result<api::Declaration, String> {
-        super::parse(text, &Product::default())
-    }
 
     const FILE: &str = r#"product = "shop"
 groups = 1

@@ -3,19 +3,16 @@
 //! A text stays only if its field is known to be harmless. So a new field is left out until it is
 //! listed here. Numbers and flags always stay.
 
-use codis_problems::{Phrase, english, recognised};
+use codis_problems::{Phrase, english};
 use serde_json::{Map, Value};
 
 const LEFT_OUT: &str = "[left out]";
 
 /// The fields whose texts are addresses, versions, names of users and clients, or our own words.
 const FIELDS: &str = "addr address admin_addr cause clocks_off code datacenter effect extent fault \
-    hostname kind machine master_addr name operator part_of phase presence previous product \
+    hostname kind machine master_addr name operator phase presence previous product \
     proto_type proxy_addr remedy role run_id sentinel sentinels server severity slots successor \
     system target user version without_zone zone";
-
-/// The fields that have a reason as text.
-const REASONS: &str = "doing error failure promotion_failure reason sync_failure";
 
 /// The arguments of problems, phrases and reasons that are harmless.
 const ARGUMENTS: &str = "address addresses bytes count database epoch first follows group groups \
@@ -41,9 +38,6 @@ fn field(name: &str, value: Value) -> Option<Value> {
     Some(match value {
         Value::String(text) if text.is_empty() => return None,
         Value::String(text) if is_in(FIELDS, name) => text.into(),
-        Value::String(text) if is_in(REASONS, name) => {
-            recognised(&text).map_or_else(|| LEFT_OUT.to_owned(), |reason| words(&reason)).into()
-        }
         Value::String(_) | Value::Null => return None,
         Value::Array(items) => items.into_iter().filter_map(|item| field(name, item)).collect(),
         Value::Object(mut fields) if name == "info" => {

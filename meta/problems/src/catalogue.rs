@@ -341,11 +341,6 @@ table! { (Severity, Effect, Remedy);
     FenceNotRenewed { server, group, reason } Risk None CheckServer
         "cannot renew the fence: {reason}"
         "无法更新屏障：{reason}";
-    ReplicaFollowsNobody { server, group, quoted } Risk None CheckServer
-        "{server} of group {group} follows no master: make sure that the group's master has all data, then \
-         `codis-admin group sync --addr {quoted} --confirm` makes it a replica, which replaces its data"
-        "组 {group} 的 {server} 没有跟随主节点：请先确认该组的主节点拥有全部数据，\
-         再用 `codis-admin group sync --addr {quoted} --confirm` 使其成为从节点，这会替换它的数据";
     ReplicaUnprotected { server, group, reason } Risk None CheckServer
         "{server} of group {group} is not protected: if its master is restarted without its data, it copies that. \
          The cause: {reason}"
@@ -654,15 +649,9 @@ table! { (Severity, Effect, Remedy);
     DurabilityOff {} Note DataLoss None
         "with migration_durability = none, moved keys are lost if their new master dies right after a move"
         "migration_durability = none 时，若新的主节点在迁移后立即宕机，迁入的键会丢失";
-    LimitsDropRequests { users } Note DataLoss None
-        "requests that wait for a user's limit never run if their client closes the connection, also writes. The \
-         clients of these users must read their replies: {users}"
-        "若客户端关闭连接，正在等待用户限额的请求（包括写入）将不会执行。这些用户的客户端必须读取回复：{users}";
     ScriptChecksOff { value } Note DataLoss None
         "with script_keys = {value}, a script that uses a key of another server gives wrong results without an error"
         "script_keys = {value} 时，使用其他服务器上的键的脚本会得到错误结果且不报错";
-    BehaviourChanges { subject, old, new } Note None None
-        "{subject}. Now: {old}. Afterwards: {new}" "{subject}。现在：{old}。之后：{new}";
     SparesOff {} Note None None
         "with replace_after = 0, spares do not replace replicas that are down"
         "replace_after = 0 时，备用服务器不会替换宕机的从节点";
@@ -702,11 +691,6 @@ table! { (Severity, Effect, Remedy);
          (Redis 6.0 or newer) and CONFIG on {servers}"
         "write_acks 在组 {groups} 中不成立：从节点会复制重启后为空的主节点。\
          请在 {servers} 上允许 ACL（Redis 6.0 及以上）和 CONFIG";
-    WriteAcksCountOutside { groups } Risk DataLoss ListMembers
-        "replicas outside group {groups} also confirm writes, so write_acks holds only if it is one higher for each. \
-         To end that after the upgrade, raise the setting compatibility, and lower write_acks if it includes them"
-        "组 {groups} 之外的从节点也会确认写入，因此每有一个，write_acks 就须加一才成立。\
-         要在升级后结束这种情况，请提高 compatibility 设置；若 write_acks 包含了它们，请同时调低";
     ReplicasIndistinct { groups, servers } Risk DataLoss ListGroups
         "write_acks may not hold in group {groups}: in its master's list, {servers} looks like a replica outside \
          the group. Set replica-announce-ip there, and reconnect it with CLIENT KILL TYPE master"
@@ -934,21 +918,21 @@ table! { (Severity, Effect, Remedy);
         "an upgrade is half done, at cluster version {version} of {wanted}. These run an older release or do not \
          answer: {older}. Upgrade or remove them"
         "升级尚未完成，集群版本为 {version}（目标 {wanted}）。以下节点运行旧版本或没有响应：{older}。请升级或移除它们";
-    UpgradeBlocksOperations { version, wanted, older } Note None ListMembers
-        "an upgrade is half done, at cluster version {version} of {wanted}. These run an older release or do not \
-         answer: {older}. Upgrade or remove them. Until then, no further slots move, and dead masters are not replaced"
-        "升级尚未完成，集群版本为 {version}（目标 {wanted}）。以下节点运行旧版本或没有响应：{older}。请升级或移除它们。\
-         在此之前不会再迁移槽位，也不会替换宕机的主节点";
+    UpgradeAwaitsReplicas { groups } Note None ListGroups
+        "an upgrade is half done: writes to group {groups} would fail afterwards, because replicas outside a group \
+         then confirm none. Start the group's own replicas, or lower its write_acks"
+        "升级尚未完成：升级后组之外的从节点不再确认写入，因此对组 {groups} 的写入将会失败。\
+         请启动该组自己的从节点，或调低其 write_acks";
     UpgradeAwaitsMove { slots } Outage Delays ListSlots
-        "requests for slots {slots} wait at upgraded proxies until a move of release 0.1 is complete: see \
+        "requests for slots {slots} wait until a move of release 0.1 is complete: see \
          `codis-admin slots status`"
-        "在 0.1 版本发起的迁移完成之前，槽位 {slots} 的请求会在已升级的代理上等待：\
+        "在 0.1 版本发起的迁移完成之前，槽位 {slots} 的请求会等待：\
          请查看 `codis-admin slots status`";
     MovesUndone { slots } Risk DataLoss ListSlots
         "release 0.2 has undone the moves of slots {slots}. Some of their keys are only on the target of the \
-         move, and others only on the source: delete none of them, and see docs/operating/upgrade.md"
+         move, and others only on the source: delete none of them, and see docs/reference/upgrade-steps.md"
         "0.2 版本撤销了槽位 {slots} 的迁移。部分键只在迁移目标上，另一部分只在来源上：请勿删除任何键，\
-         并参阅 docs/operating/upgrade.md";
+         并参阅 docs/reference/upgrade-steps.md";
 
     // Replies to calls about servers.
     ServerOld { server, version } Note None None
@@ -1165,11 +1149,9 @@ table! { (Severity, Effect, Remedy);
 
     // Replies to calls about slots.
     DefaultRulesRemoved {} Note None ListPlacement
-        "the servers already have keys, stored in the slots of their names. So the default placement rules of new \
-         products were removed, and `maint_notifications` has its default. So has `script_keys`, unless one group has \
-         got all slots. `codis-admin placement add` adds rules and moves the keys accordingly"
-        "服务器上已有按名称存入槽位的键，因此已移除新产品的默认放置规则，`maint_notifications` 已恢复默认值。\
-         除非一个组获得了全部槽位，`script_keys` 也已恢复默认值。\
+        "the servers already have keys, stored in the slots of their names. So the built-in placement rules were \
+         removed. `codis-admin placement add` adds rules and moves the keys accordingly"
+        "服务器上已有按名称存入槽位的键，因此已移除内置的放置规则。\
          `codis-admin placement add` 可添加规则并相应地迁移键";
     RequestsWatched { time } Note None None
         "proxies have watched for {time} which keys are used together. This plan knows no program that has not run \

@@ -51,15 +51,15 @@ macro_rules! table {
         /// A code with its arguments.
         #[derive(Debug)]
         #[allow(missing_docs, reason = "its row explains it")]
-        pub enum Arguments { $($code { $($name: String),* }),* }
+        pub enum Arguments { $($code { $($name: $crate::Argument),* }),* }
 
         impl Arguments {
-            pub(crate) fn take(self) -> (&'static $crate::Entry<$class>, $crate::Values) {
+            pub(crate) fn take(self) -> (&'static $crate::Entry<$class>, $crate::Phrase) {
                 let (code, values) = match self {
                     $(Self::$code { $($name),* } => (Code::$code, vec![$($name),*])),*
                 };
                 let entry = &ENTRIES[code as usize];
-                (entry, entry.arguments.iter().map(|name| (*name).to_owned()).zip(values).collect())
+                (entry, $crate::reason::phrase(entry.code, entry.arguments, values))
             }
         }
     };
@@ -73,15 +73,15 @@ pub mod reasons;
 mod status;
 
 pub use catalogue::Code;
-use reason::reasons_among;
-pub use reason::{Reason, recognised};
+pub use reason::{Argument, Reason, ToReason};
 #[cfg(feature = "grpc")]
 pub use status::{attach, attached, unavailable};
 
 type Values = BTreeMap<String, String>;
 
 /// Makes a [`Problem`]: `problem!(MemberSilent { member: id, address })`. An argument is anything
-/// that has `to_string`.
+/// that has `to_string`. Those named `reason`, `command`, `obstacle`, `remedy`, `step` and `steps`
+/// need [`ToReason`], and keep their codes.
 #[macro_export]
 macro_rules! problem {
     ($($row:tt)*) => { $crate::Problem::from($crate::arguments!(catalogue $($row)*)) };
@@ -102,16 +102,26 @@ macro_rules! reason {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! arguments {
-    (= $name:ident) => { $name.to_string() };
-    (= $name:ident $value:expr) => { $value.to_string() };
+    (= $kind:ident $name:ident) => { $crate::arguments!(= $kind $name $name) };
+    (= reason $name:ident $value:expr) => {
+        $crate::Argument::Reason($crate::ToReason::to_reason(&$value))
+    };
+    (= command $($rest:tt)*) => { $crate::arguments!(= reason $($rest)*) };
+    (= obstacle $($rest:tt)*) => { $crate::arguments!(= reason $($rest)*) };
+    (= remedy $($rest:tt)*) => { $crate::arguments!(= reason $($rest)*) };
+    (= step $($rest:tt)*) => { $crate::arguments!(= reason $($rest)*) };
+    (= steps $($rest:tt)*) => { $crate::arguments!(= reason $($rest)*) };
+    (= $kind:ident $name:ident $value:expr) => { $crate::Argument::Text($value.to_string()) };
     ($table:ident $code:ident { $($name:ident $(: $value:expr)?),* $(,)? }) => {
-        $crate::$table::Arguments::$code { $($name: $crate::arguments!(= $name $($value)?)),* }
+        $crate::$table::Arguments::$code {
+            $($name: $crate::arguments!(= $name $name $($value)?)),*
+        }
     };
 }
 
 impl From<catalogue::Arguments> for Problem {
     fn from(arguments: catalogue::Arguments) -> Self {
-        let (entry, arguments) = arguments.take();
+        let (entry, Phrase { code, arguments, reasons }) = arguments.take();
         let value = |name: &str| arguments.get(name).cloned().unwrap_or_default();
         let subject = Subject {
             gid: value("group").parse().unwrap_or(0),
@@ -122,13 +132,13 @@ impl From<catalogue::Arguments> for Problem {
         };
         let (severity, effect, remedy) = entry.class;
         Self {
-            code: entry.code.to_owned(),
+            code,
             severity: severity.into(),
             subject: Some(subject),
             effect: effect.into(),
             remedy: remedy.into(),
             text: fill(entry.english, &arguments),
-            reasons: reasons_among(&arguments),
+            reasons,
             arguments,
             ..Self::default()
         }
@@ -137,8 +147,7 @@ impl From<catalogue::Arguments> for Problem {
 
 impl From<phrases::Arguments> for Phrase {
     fn from(arguments: phrases::Arguments) -> Self {
-        let (entry, arguments) = arguments.take();
-        Self { code: entry.code.to_owned(), reasons: reasons_among(&arguments), arguments }
+        arguments.take().1
     }
 }
 
@@ -175,8 +184,13 @@ pub static TEXTS: LazyLock<BTreeMap<String, [&str; 2]>> = LazyLock::new(|| {
 /// A phrase in English; its code if this release does not know it.
 #[must_use]
 pub fn english(phrase: &Phrase) -> String {
-    let texts = TEXTS.get(&phrase.code);
-    texts.map_or_else(|| phrase.code.clone(), |[text, _]| fill(text, &phrase.arguments))
+    let Some([text, _]) = TEXTS.get(&phrase.code) else { return phrase.code.clone() };
+    let mut values = phrase.arguments.clone();
+    // The state has no texts of the reasons inside a reason.
+    for (name, reason) in &phrase.reasons {
+        values.entry(name.clone()).or_insert_with(|| english(reason));
+    }
+    fill(text, &values)
 }
 
 /// The Chinese text of a code, with its reasons translated too. `words.js` does the same.
@@ -217,7 +231,7 @@ pub fn predicate(problem: &Problem) -> String {
     rest.map_or_else(|| problem.text.clone(), |rest| fill(rest, &problem.arguments))
 }
 
-/// The English texts, for the fields that earlier releases read.
+/// The English texts, for the fields that people read.
 pub fn texts<'a>(problems: impl IntoIterator<Item = &'a Problem>) -> Vec<String> {
     problems.into_iter().map(|problem| problem.text.clone()).collect()
 }

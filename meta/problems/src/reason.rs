@@ -1,27 +1,21 @@
-//! A reason as a value, and the code of one that has been stored as text.
+//! A reason as a value.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::sync::LazyLock;
 use std::{fmt, io};
 
 use codis_conventions::server_errors::NoAnswer;
 
-use crate::{Phrase, Problem, Values, catalogue, fill, reasons};
+use crate::{Phrase, Problem, english, reasons};
 
-/// The arguments of problems, phrases and reasons that may be the English text of a reason.
-const NESTED: [&str; 6] = ["reason", "command", "obstacle", "remedy", "step", "steps"];
+/// What the code of a reason begins with in a phrase, because a problem may have the same name.
+pub(crate) const PREFIX: &str = "reason.";
 
 /// Why something has happened or failed: a row of [`reasons`] with its arguments, or a problem.
-/// It is displayed in English.
+/// It is displayed in English, and stored and sent as a [`Phrase`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reason {
-    english: &'static str,
-    arguments: Values,
-}
+pub struct Reason(Box<Phrase>);
 
 impl Reason {
-    /// The words of another program, which are never translated.
+    /// Words without a code, such as those of another program. They are never translated.
     #[must_use]
     pub fn quote(text: impl fmt::Display) -> Self {
         crate::reason!(Quote { text })
@@ -30,7 +24,7 @@ impl Reason {
     /// Whether it is of this row.
     #[must_use]
     pub fn is(&self, code: reasons::Code) -> bool {
-        self.english == reasons::ENTRIES[code as usize].english
+        self.0.code.strip_prefix(PREFIX) == Some(reasons::ENTRIES[code as usize].code)
     }
 
     /// No answer has arrived within this time.
@@ -42,7 +36,7 @@ impl Reason {
 
 impl fmt::Display for Reason {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&fill(self.english, &self.arguments))
+        formatter.write_str(&english(&self.0))
     }
 }
 
@@ -50,17 +44,26 @@ impl std::error::Error for Reason {}
 
 impl From<reasons::Arguments> for Reason {
     fn from(arguments: reasons::Arguments) -> Self {
-        let (entry, arguments) = arguments.take();
-        Self { english: entry.english, arguments }
+        let (_, phrase) = arguments.take();
+        Phrase { code: format!("{PREFIX}{}", phrase.code), ..phrase }.into()
     }
 }
 
 impl From<Problem> for Reason {
-    fn from(problem: Problem) -> Self {
-        match catalogue::ENTRIES.iter().find(|entry| entry.code == problem.code) {
-            Some(entry) => Self { english: entry.english, arguments: problem.arguments },
-            None => Self::quote(problem.text),
-        }
+    fn from(Problem { code, arguments, reasons, .. }: Problem) -> Self {
+        Phrase { code, arguments, reasons }.into()
+    }
+}
+
+impl From<Phrase> for Reason {
+    fn from(phrase: Phrase) -> Self {
+        Self(Box::new(phrase))
+    }
+}
+
+impl From<Reason> for Phrase {
+    fn from(reason: Reason) -> Self {
+        *reason.0
     }
 }
 
@@ -84,54 +87,72 @@ impl From<&io::Error> for Reason {
     }
 }
 
-/// What the code of a reason begins with in a phrase, because a problem may have the same name.
-pub(crate) const PREFIX: &str = "reason.";
-
-/// The code and the English text of everything that a reason can be. If several of them fit a
-/// text, the first one is right: it begins with another reason, or has more words of its own.
-static TEMPLATES: LazyLock<Vec<(String, &str)>> = LazyLock::new(|| {
-    let reasons = reasons::ENTRIES.iter().map(|it| (format!("{PREFIX}{}", it.code), it.english));
-    let problems = catalogue::ENTRIES.iter().map(|entry| (entry.code.to_owned(), entry.english));
-    let own_bytes = |text: &str| text.split(['{', '}']).step_by(2).map(str::len).sum::<usize>();
-    let mut all: Vec<_> = reasons.chain(problems).filter(|(_, it)| own_bytes(it) > 0).collect();
-    all.sort_by_cached_key(|(_, it)| Reverse((it.starts_with("{reason}"), own_bytes(it))));
-    all
-});
-
-/// The code and the arguments of a reason that the state has as English text. `None` for the words
-/// of another program.
-#[must_use]
-pub fn recognised(text: &str) -> Option<Phrase> {
-    let fits =
-        |(code, english): &'static (String, &str)| Some((code, arguments_of(english, text)?));
-    let (code, arguments) = TEMPLATES.iter().filter(|_| !text.is_empty()).find_map(fits)?;
-    Some(Phrase { code: code.clone(), reasons: reasons_among(&arguments), arguments })
+/// What may be given for an argument that is a reason. A text is not: it needs [`Reason::quote`],
+/// so that no code gets lost unnoticed.
+pub trait ToReason {
+    /// The reason, with its code.
+    fn to_reason(&self) -> Reason;
 }
 
-/// The arguments that are reasons themselves.
-pub(crate) fn reasons_among(arguments: &Values) -> BTreeMap<String, Phrase> {
-    let nested = arguments.iter().filter(|(name, _)| NESTED.contains(&name.as_str()));
-    nested.filter_map(|(name, text)| Some((name.clone(), recognised(text)?))).collect()
-}
-
-/// The arguments with which `english` gives `text`, if there are any.
-fn arguments_of(english: &str, text: &str) -> Option<Values> {
-    let mut pieces = english.split('{').peekable();
-    let beginning = pieces.next()?;
-    let (mut rest, mut arguments) = (text.strip_prefix(beginning)?, Values::new());
-    while let Some(piece) = pieces.next() {
-        let (name, after) = piece.split_once('}')?;
-        let value;
-        (value, rest) = match pieces.peek() {
-            Some(_) => rest.split_once(after)?,
-            None => (rest.strip_suffix(after)?, ""),
-        };
-        // Otherwise it could be the words of another reason, which contains this one.
-        let is_word = beginning.is_empty() && arguments.is_empty() && name != "reason";
-        if is_word && value.contains(' ') {
-            return None;
-        }
-        arguments.insert(name.to_owned(), value.to_owned());
+impl ToReason for Reason {
+    fn to_reason(&self) -> Reason {
+        self.clone()
     }
-    rest.is_empty().then_some(arguments)
+}
+
+impl ToReason for Phrase {
+    fn to_reason(&self) -> Reason {
+        self.clone().into()
+    }
+}
+
+impl ToReason for Problem {
+    fn to_reason(&self) -> Reason {
+        self.clone().into()
+    }
+}
+
+impl ToReason for io::Error {
+    fn to_reason(&self) -> Reason {
+        self.into()
+    }
+}
+
+impl<T: ToReason> ToReason for &T {
+    fn to_reason(&self) -> Reason {
+        (*self).to_reason()
+    }
+}
+
+impl<T: ToReason> ToReason for Option<T> {
+    fn to_reason(&self) -> Reason {
+        self.as_ref().map_or_else(|| Reason::quote(""), T::to_reason)
+    }
+}
+
+/// The value of an argument.
+#[derive(Debug)]
+pub enum Argument {
+    /// It is shown as it is.
+    Text(String),
+    /// It is translated.
+    Reason(Reason),
+}
+
+/// A code with these arguments. The English text of each reason is among the values too.
+pub(crate) fn phrase(code: &str, names: &[&str], values: Vec<Argument>) -> Phrase {
+    let mut phrase = Phrase { code: code.to_owned(), ..Phrase::default() };
+    for (name, value) in names.iter().zip(values) {
+        let text = match value {
+            Argument::Text(text) => text,
+            Argument::Reason(reason) if reason.is(reasons::Code::Quote) => reason.to_string(),
+            Argument::Reason(reason) => {
+                let text = reason.to_string();
+                phrase.reasons.insert((*name).to_owned(), reason.into());
+                text
+            }
+        };
+        phrase.arguments.insert((*name).to_owned(), text);
+    }
+    phrase
 }

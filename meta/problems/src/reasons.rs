@@ -1,14 +1,12 @@
 //! Why a failover, a sync or a move has happened or failed: code, arguments, English and Chinese.
 //!
-//! The state and the API have reasons as English text, which [`crate::Reason`] recognises by these
-//! rows. So if a row's English changes, the reasons that are already stored stay untranslated.
-//!
-//! The arguments in `NESTED` of `reason.rs` may be reasons themselves. Any other argument at the
-//! beginning of a text must be a single word, such as an address.
+//! The state stores these codes, so a row keeps its code and the names of its arguments. The rows
+//! that `codis-state` uses also keep their English, because old snapshots have that text.
 
 table! { ();
     // The words of a server or of the operating system.
     Quote { text } "{text}" "{text}";
+    TooLong {} "the reason is too long to be stored: see the log of the leader" "原因过长，无法保存：请查看领导者的日志";
 
     // Connections.
     ConnectionRefused {} "connection refused" "连接被拒绝";
@@ -88,6 +86,7 @@ table! { ();
         "someone has made {master} the master, and the old one follows it"
         "有人已将 {master} 设为主节点，原主节点正在跟随它";
     Forced {} "forced by an operator" "由运维人员强制执行";
+    ReplacedBySpare {} "it was down, and a spare has taken its place" "它曾宕机，已由备用服务器接替";
     NamedBySentinels { count, total } "{count} of {total} sentinels name it" "{total} 个哨兵中有 {count} 个指定了它";
 
     // Why a master has no successor.
@@ -231,11 +230,6 @@ table! { ();
         "它被保留{setting}，因为它有{reason}。若要保存其数据，请将 REDISCLI_AUTH 设为它的密码并运行 {remedy}。\
          若要丢弃，请运行 `codis-admin group sync --addr {quoted} --confirm`。若要放弃该组的数据而沿用它的数据，\
          请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`";
-    KeptBriefly { setting, reason, remedy, quoted }
-        "it is kept{setting}, because it has {reason}. To save its data, run {remedy}. To discard it, run \
-         `codis-admin group sync --addr {quoted} --confirm`"
-        "它被保留{setting}，因为它有{reason}。若要保存其数据，请运行 {remedy}。\
-         若要丢弃，请运行 `codis-admin group sync --addr {quoted} --confirm`";
     Fetch { cli } "`{cli} --rdb kept.rdb`" "`{cli} --rdb kept.rdb` 命令";
     SaveAndCopy { cli } "`{cli} SAVE`, then copy its file" "`{cli} SAVE`，再复制其文件";
     NothingExtra {} "nothing that its successor lacks" "的数据继任者都有";

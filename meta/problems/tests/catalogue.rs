@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::{env, fs};
 
 use codis_problems::{
-    Code, Effect, Entry, Notes as _, Remedy, Severity, Subject, attach, attached, catalogue,
-    chinese, english, phrase, phrases, predicate, problem, reason, reasons,
+    Code, Effect, Entry, Notes as _, Reason, Remedy, Severity, Subject, attach, attached,
+    catalogue, chinese, english, phrase, phrases, predicate, problem, reason, reasons,
 };
 use codis_proto::admin::v1 as api;
 
@@ -47,37 +47,32 @@ fn every_code_is_unique_and_has_both_texts_with_all_its_arguments() {
     }
 }
 
-/// The Chinese of a reason that was stored in English.
-fn translated(reason: impl ToString) -> String {
+/// The Chinese of a reason .
+fn translated(reason: Reason) -> String {
     let text = chinese(&problem!(FenceNotRenewed { server: "a:1", group: 1, reason }));
     text.strip_prefix("无法更新屏障：").expect("the reason comes last").to_owned()
 }
 
 #[test]
-fn every_reason_is_recognised_by_its_english_text() {
-    for entry in reasons::ENTRIES.iter().filter(|entry| entry.code != "Quote") {
-        let filled = |text: &str, reason: &str| {
-            let text = text.replace("{reason}", reason);
-            entry
-                .arguments
-                .iter()
-                .fold(text, |text, name| text.replace(&format!("{{{name}}}"), name))
-        };
-        let english = filled(entry.english, "b:1 does not answer (connection refused)");
-        assert_eq!(translated(english), filled(entry.chinese, "b:1 没有响应（连接被拒绝）"));
-    }
+fn a_reason_inside_another_one_keeps_its_code_and_is_translated() {
+    let silent = reason!(Silent { server: "b:1", reason: reason!(ConnectionRefused {}) });
+    assert_eq!(translated(silent.clone()), "b:1 没有响应（连接被拒绝）");
+    let problem = problem!(FenceNotRenewed { server: "a:1", group: 1, reason: silent });
+    assert_eq!(problem.arguments["reason"], "b:1 does not answer (connection refused)");
+    assert_eq!(problem.reasons["reason"].reasons["reason"].code, "reason.ConnectionRefused");
 }
 
 #[test]
 fn the_words_of_servers_and_users_are_not_translated() {
-    let error = "ERR b:1 does not answer";
-    assert_eq!(translated(error), error);
+    // These are also the words of one of our reasons.
+    let error = "connection refused";
+    assert_eq!(translated(Reason::quote(error)), error);
     let refused = reason!(KeyRefused { server: "a:1", key: "paused", error: "waiting" });
     assert_eq!(translated(refused), "a:1 不接受键 paused：waiting");
     let reason = reason!(Outranked { server: "a:1", held: 2, order: 1 });
     assert!(translated(reason!(SyncAgain { reason, quoted: "a:1" })).ends_with("a:1` 重试"));
-    let steps = reason!(LastStep { step: "ended", ms: 9 });
-    let steps = reason!(EarlierStep { step: "switched", ms: 5, steps });
+    let steps = reason!(LastStep { step: reason!(Ended {}), ms: 9 });
+    let steps = reason!(EarlierStep { step: reason!(Switched {}), ms: 5, steps });
     assert_eq!(translated(steps), "5 毫秒后完成切换，9 毫秒后结束");
 }
 
@@ -109,7 +104,7 @@ fn a_remedy_has_the_subject_that_it_needs() {
 
 #[test]
 fn a_problem_has_its_class_its_subject_and_a_text_in_which_arguments_stay_as_they_are() {
-    let reason = "{group} }{";
+    let reason = Reason::quote("{group} }{");
     let problem = problem!(ServerSilent { role: "master", server: "a:1", group: 7, reason });
     assert_eq!(problem.text, "master a:1 of group 7 does not answer ({group} }{)");
     assert_eq!(predicate(&problem), "does not answer ({group} }{)");

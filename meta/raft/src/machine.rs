@@ -26,6 +26,12 @@ pub trait StateMachine {
         1
     }
 
+    /// Whether a command has converted the state to another format since the last call. The member
+    /// then takes a snapshot, so that a restart does not need the old format again.
+    fn take_conversion(&mut self) -> bool {
+        false
+    }
+
     /// Encodes the whole state.
     fn snapshot(&self) -> Vec<u8>;
 

@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_problems::{Code, Problem, Severity, problem};
+use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
-use codis_state::compatibility::Compatibility;
 use codis_state::recovery;
 use codis_state::risks::is_acknowledged;
 use codis_state::settings::{self, Setting};
-use codis_state::version::V5;
 
 use crate::Machines;
 use crate::failover::decide::candidate::priority;
@@ -23,7 +21,6 @@ const NAMED_MAX: usize = 8;
 struct Setup<'a> {
     group: Group,
     seen: Vec<(&'a str, &'a Observation)>,
-    counts_outside: bool,
     is_cache: bool,
     is_restored: bool,
     is_unconfirmed: bool,
@@ -75,15 +72,12 @@ macro_rules! rule {
     };
 }
 
-const RULES: [Rule; 20] = [
+const RULES: [Rule; 19] = [
     rule!(MastersUnconfirmed, |it| it.is_unconfirmed),
     rule!(SentinelsUnknown, |it| it.has_replicas() && it.any(|seen| seen.sentinels > it.sentinels)),
     rule!(WriteAcksWithSentinels, |it| it.has_acks() && it.group.has_sentinels),
     rule!(WriteAcksUnprotected, |it| it.has_acks(), |_, seen| {
         seen.has(Finding::NoUsers) || seen.has(Finding::NoConfig)
-    }),
-    rule!(WriteAcksCountOutside, |it| {
-        it.has_acks() && it.counts_outside && it.any(|seen| seen.has(Finding::OutsideReplicas))
     }),
     rule!(ReplicasIndistinct, |it| it.has_acks(), |_, seen| seen.has(Finding::Indistinct)),
     rule!(ReplicasEvict, |it| it.has_replicas(), |_, seen| {
@@ -125,14 +119,12 @@ fn is_before(seen: &Observation, release: (u32, u32)) -> bool {
 }
 
 /// The settings that turn a protection off, each with whether it does.
-fn of_settings(state: &pb::State) -> [(Problem, bool); 4] {
+fn of_settings(state: &pb::State) -> [(Problem, bool); 3] {
     let is_zero = |setting| settings::number(state, setting) == 0;
     [
         (problem!(FailoverOff {}), is_zero(Setting::FailoverAfter) && state.sentinels.is_empty()),
         (problem!(LagUnlimited {}), is_zero(Setting::FailoverMaxLag)),
         (problem!(DurabilityOff {}), settings::text(state, Setting::MigrationDurability) == "none"),
-        // Scripts for release 0.5 acknowledge it.
-        (problem!(LimitsDropRequests { users: "" }), false),
     ]
 }
 
@@ -148,7 +140,7 @@ pub fn codes(group: u32) -> impl Iterator<Item = String> {
 #[must_use]
 pub fn must_fit_successor(state: &pb::State, group: u32) -> bool {
     let code = problem!(ReplicasTooSmall { groups: "", servers: "" }).code;
-    Compatibility::of(state).guards_small_replicas() && !is_acknowledged(state, &code, group)
+    !is_acknowledged(state, &code, group)
 }
 
 /// One problem for each risk that nobody has acknowledged. `of_proxies` is the one that follows
@@ -173,7 +165,6 @@ pub fn open(
         Some(Setup {
             group,
             seen: seen.filter(|it| it.1.unix_ms > 0).collect(),
-            counts_outside: Compatibility::of(state).counts_outside_replicas(),
             is_cache,
             is_restored,
             is_unconfirmed: recovery::is_unconfirmed(state, *id),
@@ -187,10 +178,9 @@ pub fn open(
     let of_settings = of_settings(state).into_iter().filter_map(|(it, is_so)| is_so.then_some(it));
     let of_product =
         of_settings.chain(of_proxies).filter(|it| !is_acknowledged(state, &it.code, 0));
-    let with_advice = |problem: Problem| {
-        let advice =
-            (state.version >= V5).then(|| problem!(RiskUnacknowledged { code: problem.code }));
-        Problem { details: advice.into_iter().collect(), ..problem }
+    let with_advice = |problem: Problem| Problem {
+        details: vec![problem!(RiskUnacknowledged { code: problem.code })],
+        ..problem
     };
     of_groups.chain(of_product).map(with_advice).collect()
 }
@@ -225,9 +215,6 @@ fn found(rule: &Rule, setups: &[Setup<'_>], state: &pb::State) -> Option<Problem
     let gid = if let [only] = groups[..] { only } else { 0 };
     let mut problem = (rule.problem)(&codis_state::ranges(groups.clone()), &servers.join(", "));
     problem.subject.get_or_insert_default().gid = gid;
-    if Code::ReplicasTooSmall.is_of(&problem) && !Compatibility::of(state).guards_small_replicas() {
-        problem.set_severity(Severity::Note);
-    }
     (!groups.is_empty()).then_some(problem)
 }
 
@@ -248,10 +235,12 @@ pub fn of_move(server: &str, seen: &Observation) -> Vec<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use codis_problems::{Code, Severity};
 
     /// A group with all slots, `write_acks`, and a server for each of these answers.
     fn product(acks: u32, answers: &[&str]) -> (pb::State, BTreeMap<String, Polled>) {
-        let mut state = pb::State { version: V5, ..codis_state::State::new().data().clone() };
+        let mut state =
+            pb::State { version: codis_state::VERSION, ..codis_state::State::new().data().clone() };
         let polled = |(port, fields): (u16, &&str)| {
             (format!("a:{port}"), Polled::from(Observation::with_fields(fields)))
         };
@@ -296,21 +285,15 @@ mod tests {
         ] {
             assert_eq!(listed(&product(acks, answers)), expected, "{acks} {answers:?}");
         }
-        for (version, expected) in [(V5, Severity::Note), (codis_state::VERSION, Severity::Risk)] {
-            let (state, poll) = product(0, &["role:master", over]);
-            let found = open(&pb::State { version, ..state }, &poll, None);
-            assert_eq!(found[0].severity(), expected);
-        }
-        for (finding, version, expected) in [
-            (Finding::NoConfig, V5, "WriteAcksUnprotected"),
-            (Finding::SavesForgotten, V5, "RewritesForgotten"),
-            (Finding::Indistinct, V5, "ReplicasIndistinct"),
-            (Finding::Translated, V5, "ReplicasListedElsewhere"),
-            (Finding::OutsideReplicas, V5, ""),
-            (Finding::OutsideReplicas, V5 - 1, "WriteAcksCountOutside"),
+        let (state, poll) = product(0, &["role:master", over]);
+        assert_eq!(open(&state, &poll, None)[0].severity(), Severity::Risk);
+        for (finding, expected) in [
+            (Finding::NoConfig, "WriteAcksUnprotected"),
+            (Finding::SavesForgotten, "RewritesForgotten"),
+            (Finding::Indistinct, "ReplicasIndistinct"),
+            (Finding::Translated, "ReplicasListedElsewhere"),
         ] {
             let mut all = product(1, &[aof, aof, aof]);
-            all.0.version = version;
             all.1.values_mut().for_each(|it| _ = it.last.findings.insert(finding));
             assert_eq!(listed(&all), expected);
         }

@@ -250,12 +250,12 @@ async fn round<M: Member>(
         Err(_) => Err(Reason::timeout(wanted.patience)),
     };
     let answers = join_all(wanted.sentinels.iter().map(ask)).await;
-    let mut shown = BTreeMap::new();
+    let (mut shown, mut reasons) = (BTreeMap::new(), BTreeMap::new());
     for (address, answer) in wanted.sentinels.iter().zip(&answers) {
         let names = answer.as_ref().map(BTreeMap::keys).into_iter().flatten();
         let masters = names.filter(|name| wanted.is_own(name)).cloned().collect();
-        let trouble = answer.as_ref().err().map(Reason::to_string).unwrap_or_default();
-        let sentinel = api::Sentinel { addr: address.clone(), masters, trouble, problem: None };
+        reasons.extend(answer.as_ref().err().map(|why| (address, why.clone())));
+        let sentinel = api::Sentinel { addr: address.clone(), masters, ..Default::default() };
         shown.insert(address.clone(), sentinel);
     }
     for group in wanted.groups.iter().filter(|group| !group.promoting) {
@@ -263,8 +263,8 @@ async fn round<M: Member>(
             continue;
         }
         let Some(master) = resolved(&group.servers[0]).await.first().copied() else {
-            let sentence = reason!(CannotWatch { server: group.servers[0] }).to_string();
-            shown.values_mut().for_each(|sentinel| sentinel.trouble.clone_from(&sentence));
+            let reason = reason!(CannotWatch { server: group.servers[0] });
+            reasons.extend(wanted.sentinels.iter().map(|address| (address, reason.clone())));
             continue;
         };
         for (address, answer) in wanted.sentinels.iter().zip(&answers) {
@@ -277,9 +277,7 @@ async fn round<M: Member>(
                 (context.servers.user(), password),
             )
             .await;
-            if let (Err(why), Some(shown)) = (told, shown.get_mut(address)) {
-                shown.trouble = why.to_string();
-            }
+            reasons.extend(told.err().map(|why| (address, why)));
         }
     }
     for (address, answer) in wanted.sentinels.iter().zip(&answers) {
@@ -287,15 +285,15 @@ async fn round<M: Member>(
         let names = answer.as_ref().map(BTreeMap::keys).into_iter().flatten();
         for name in names.filter(|name| wanted.is_own(name) && !known(name)) {
             let removed = remove(sentinels, address, name).await;
-            if let Some(shown) = shown.get_mut(address) {
-                let reason = removed.err().unwrap_or_else(|| reason!(NowRemoved {}));
-                shown.trouble = reason!(WatchedStranger { name, reason }).to_string();
-            }
+            let reason = removed.err().unwrap_or_else(|| reason!(NowRemoved {}));
+            reasons.insert(address, reason!(WatchedStranger { name, reason }));
         }
     }
     context.problems.retain_sentinels(|address| shown.contains_key(address));
-    for (sentinel, api::Sentinel { trouble: reason, problem, .. }) in &mut shown {
-        *problem = (!reason.is_empty()).then(|| problem!(SentinelOutOfSync { sentinel, reason }));
+    for (sentinel, api::Sentinel { trouble, problem, .. }) in &mut shown {
+        let reason = reasons.get(sentinel);
+        *trouble = reason.map(Reason::to_string).unwrap_or_default();
+        *problem = reason.map(|reason| problem!(SentinelOutOfSync { sentinel, reason }));
         context.problems.set(About::Sentinel(sentinel.clone()), problem.clone());
     }
     show(context, shown);

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use codis_problems::problem;
+use codis_problems::{Reason, problem};
 use codis_proto::meta::v1 as pb;
 use futures_util::{StreamExt, stream};
 use tokio::sync::Mutex;
@@ -206,7 +206,12 @@ impl ServerSettings {
         for (SettingsTarget { address: server, group, .. }, answer) in &answers {
             let refused = answer.as_ref().ok().and_then(Option::as_ref);
             let problem = refused.map(|Refused { setting, why }| {
-                problem!(ServerSettingRefused { server, group, setting, reason: why })
+                problem!(ServerSettingRefused {
+                    server,
+                    group,
+                    setting,
+                    reason: Reason::quote(why)
+                })
             });
             context.problems.set(About::Settings(server.clone()), problem);
         }

@@ -125,9 +125,9 @@ pub(super) async fn drive<M: Member, S: Masters>(
             other => other.insert(Attempt::new(running.order)),
         };
         if let Some(ended) = turn(context, &running, attempt).await? {
-            let failure = ended.err().map(|reason| reason.to_string()).unwrap_or_default();
+            let failure_code = ended.err().map(Into::into);
             let (address, order) = (running.server.address, running.order);
-            let change = pb::GroupSyncFinish { address, order, failure };
+            let change = pb::GroupSyncFinish { address, order, failure_code, ..Default::default() };
             let _ = context.member.step(Change::GroupSyncFinish(change), 0).await?;
         } else {
             sleep(LOOK_EVERY).await;

@@ -55,6 +55,9 @@ pub enum StandbyError {
          was restored, repeat `codis-admin standby follow` at the standby"
     )]
     NotPrimary,
+    /// The other product is too old for a pair with this one.
+    #[error("{0}")]
+    OldRelease(String),
     /// The primary could not tell its standby about a promotion, or follow it after a switchover.
     #[error(
         "it cannot call the standby's members: {0}. Open that way, or name other addresses with \

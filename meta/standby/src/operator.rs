@@ -10,10 +10,8 @@ use codis_proto::admin::v1::change_standby_request::Follow;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
 use codis_reconcile::standby::{Misfit, is_copy};
-use codis_state::compatibility::Compatibility;
 use codis_state::pairing::{self, messages};
 use codis_state::ranges;
-use codis_state::version::{V5, V6};
 use futures_util::future::try_join_all;
 use pb::command::Change;
 use pb::pairing::Phase;
@@ -48,10 +46,7 @@ impl Standby {
             generation: site.generation,
             ..Default::default()
         };
-        if state.version >= V6 {
-            // The primary's applications come here after a switchover.
-            step.compatibility = Compatibility::named(&site.compatibility, V5).release().to_owned();
-        }
+        messages::check_release(&site).map_err(StandbyError::OldRelease)?;
         let pairing_id = messages::pairing_id_with(&state, &site);
         let change = |step| pb::PairingChange { step: Some(Step::Follow(step)), pairing_id };
         context.try_change(change(step.clone())).await?;

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use codis_backup::moment;
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::Site;
 use codis_proto::standby::v1::demand::Progress;
 use codis_raft::node::unix_ms;
-use codis_state::compatibility::Compatibility;
 use codis_state::pairing::{self, messages, settings};
 use codis_state::placement_rules::groups_with_slots;
 use codis_state::ranges;
@@ -37,10 +36,12 @@ fn deposed(pairing: &pb::Pairing, at: Option<&pb::Moment>) -> Problem {
 fn of_link(status: &api::StandbyStatus, reason: &str) -> Option<Problem> {
     match status.lag_ms {
         Some(lag_ms) if lag_ms > LAG_MS_MAX => {
-            Some(problem!(StandbyLags { seconds: lag_ms / 1000, reason }))
+            Some(problem!(StandbyLags { seconds: lag_ms / 1000, reason: Reason::quote(reason) }))
         }
-        _ if !status.connected => Some(problem!(StandbyDisconnected { reason })),
-        None => Some(problem!(StandbyWithoutCopy { reason })),
+        _ if !status.connected => {
+            Some(problem!(StandbyDisconnected { reason: Reason::quote(reason) }))
+        }
+        None => Some(problem!(StandbyWithoutCopy { reason: Reason::quote(reason) })),
         Some(_) => None,
     }
 }
@@ -108,7 +109,6 @@ impl Standby {
         let servers = state.groups.get(&group).into_iter().flat_map(|group| &group.servers);
         servers.map(|it| &it.address).filter(|it| in_step.contains_key(*it)).eq([address])
             && pairing::owners(state).contains(&group)
-            && Compatibility::of(state).guards_copies_of_standby()
             && self.status(state).is_some_and(|status| !status.connected)
     }
 
@@ -192,12 +192,12 @@ impl Standby {
         }
         match primary.filter(|site| site.generation > pairing.generation) {
             _ if pairing.phase() == Phase::Promoting => Some(problem!(StandbyPromotionWaits {
-                reason: or(problem, &or(held_up, "it has just begun"))
+                reason: Reason::quote(or(problem, &or(held_up, "it has just begun")))
             })),
             Some(primary) if pairing.hands_over => Some(deposed(pairing, primary.moment.as_ref())),
-            _ if pairing.hands_over => {
-                Some(problem!(SwitchoverWaits { reason: or(problem, "it has just begun") }))
-            }
+            _ if pairing.hands_over => Some(problem!(SwitchoverWaits {
+                reason: Reason::quote(or(problem, "it has just begun"))
+            })),
             _ if status.connected => of_link(status, &held_up),
             _ => of_link(status, &or(problem, "the leader is connecting")),
         }

@@ -15,7 +15,7 @@ use super::limits::SLOT_COUNT;
 use super::operations::{self, Kind, Scope, Wanted};
 use super::refusal::Refusal;
 use super::settings::{self, Setting};
-use super::{barrier, eviction, groups, identity, slots, sweeps, text, version};
+use super::{barrier, eviction, groups, identity, slots, sweeps, text};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -59,7 +59,7 @@ type Move = (usize, u32);
 
 pub(super) fn create(data: &mut pb::State, change: &pb::SlotActionCreate) -> Result<(), Refusal> {
     operations::admit_beside(data, Wanted::Move, Kind::Recovery)?;
-    if change.drained != 0 && data.version >= version::V6 {
+    if change.drained != 0 {
         return Refusal::whole(data, |data| drain(data, change));
     }
     let moves = match change.moves.is_empty() {
@@ -104,6 +104,7 @@ fn queue(data: &mut pb::State, moves: Vec<Move>, must_fit: &[u32]) -> Result<(),
             target,
             order: data.order_last,
             failure: String::new(),
+            failure_code: None,
             refuses_script_keys: false,
             guards_copies: false,
             must_fit: must_fit.contains(&target),
@@ -111,7 +112,7 @@ fn queue(data: &mut pb::State, moves: Vec<Move>, must_fit: &[u32]) -> Result<(),
         };
         let slot = &mut data.slots[slot];
         slot.action = Some(action);
-        slot.given_up.clear();
+        slot.given_up_code = None;
     }
     Ok(())
 }
@@ -197,14 +198,14 @@ pub(super) fn cancel(data: &mut pb::State, change: &pb::SlotActionCancel) -> Res
     slots::refuse_where(data, slots.clone(), Code::ActionPhase, is_migrating, |found| {
         format!("slots with keys on both groups: {found}: let their move end, then move them back")
     })?;
-    let is_any = |slot: &pb::Slot| slot.action.is_some() || !slot.given_up.is_empty();
+    let is_any = |slot: &pb::Slot| slot.action.is_some() || slot.given_up_code.is_some();
     let any = data.slots[slots.clone()].iter().any(is_any);
     Refusal::unless(any, Code::ActionPhase, || {
         format!("slots {} to {} have no action to cancel", slots.start(), slots.end())
     })?;
     for slot in &mut data.slots[slots] {
         slot.action = None;
-        slot.given_up.clear();
+        slot.given_up_code = None;
     }
     Ok(())
 }
@@ -216,7 +217,8 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
         check_phase(data, slot, step, change.phase_epoch)?;
     }
     check_targets(data, change)?;
-    let receipts = checked_receipts(data, &change.receipts)?;
+    let receipts = &change.receipts;
+    check_receipts(receipts)?;
     match step {
         Step::Copy | Step::Prepare => check_groups(data, &chosen)?,
         Step::Done => {
@@ -236,7 +238,7 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
             Step::Copy => {
                 action.phase = Some(Phase::Copying(Copying {}));
                 // It may have told the operator to remove keys, which are now the copies.
-                action.failure.clear();
+                action.failure_code = None;
                 let target = action.target;
                 slots::note_leftovers(slot, target);
             }
@@ -251,14 +253,14 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
             }
             Step::RollBack => {
                 action.phase = Some(Phase::Copying(Copying {}));
-                action.failure = text::reason(&change.reason);
+                action.failure_code = crate::reasons::stored(change.reason_code.as_ref());
             }
             // The problem is over.
-            Step::Note if change.reason.is_empty() => action.failure.clear(),
-            Step::Note => action.failure = text::reason(&change.reason),
+            Step::Note if change.reason_code.is_none() => action.failure_code = None,
+            Step::Note => action.failure_code = crate::reasons::stored(change.reason_code.as_ref()),
             Step::GiveUp => {
                 slot.action = None;
-                slot.given_up = text::reason(&change.reason);
+                slot.given_up_code = crate::reasons::stored(change.reason_code.as_ref());
             }
             Step::Unspecified | Step::Migrate => {}
         }
@@ -266,16 +268,11 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::SlotActionAdvance) -> R
     Ok(())
 }
 
-/// The receipts of a command that the cluster version stores.
-pub(super) fn checked_receipts<'a>(
-    data: &pb::State,
-    receipts: &'a [pb::Receipt],
-) -> Result<&'a [pb::Receipt], Refusal> {
-    let receipts = if data.version >= version::V3 { receipts } else { &[] };
+pub(super) fn check_receipts(receipts: &[pb::Receipt]) -> Result<(), Refusal> {
     for id in receipts.iter().flat_map(|receipt| [&receipt.run_id, &receipt.replication_id]) {
         text::check_text("id of a server", id, SERVER_ID_BYTES_MAX)?;
     }
-    Ok(receipts)
+    Ok(())
 }
 
 /// Makes way for a new master in group `id`, whose old one is gone. Slots at the barrier of a move
@@ -288,7 +285,7 @@ pub(super) fn yield_to_failover(data: &mut pb::State, id: u32) {
             slot.action.as_mut().filter(|action| [from, action.target].contains(&id))
         {
             action.phase = Some(Phase::Pending(Pending {}));
-            action.failure = reason!(NewMasterMeanwhile { group: id }).to_string();
+            action.failure_code = Some(reason!(NewMasterMeanwhile { group: id }).into());
         }
     }
 }
@@ -399,7 +396,7 @@ pub(super) fn swept(data: &mut pb::State, change: &pb::SlotsSwept) -> Result<(),
     let left =
         (0..).zip(&data.slots).filter(|(at, it)| chosen.contains(&(*at as usize)) && is_left(it));
     let left: Vec<u32> = left.map(|(number, _)| number).collect();
-    if data.version >= version::V4 && change.number > 0 {
+    if change.number > 0 {
         sweeps::record(data, change.group, change.number, &left);
     }
     for slot in left {

@@ -5,7 +5,7 @@
 
 use super::limits::COMMAND_BYTES_MAX;
 use super::refusal::Refusal;
-use super::{State, amendments, changes, old_versions, topology, users, version};
+use super::{State, amendments, changes, migration, topology, users, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::command::Change;
@@ -26,7 +26,7 @@ impl State {
     /// Like [`apply`](Self::apply), for a decoded command.
     pub fn apply_command(&mut self, index: u64, command: &pb::Command) -> pb::Outcome {
         self.follow_v2(index, command);
-        let command = old_versions::as_read(version::of_command(&self.data, command), command);
+        let command = migration::as_read(version::of_command(&self.data, command), command);
         match self.run(index, &command) {
             Ok(outcome) => outcome,
             Err(refusal) => self.refused(index, refusal),
@@ -41,7 +41,7 @@ impl State {
         self.check_product(change)?;
         amendments::check(&self.data, change)?;
         let mut data = self.data.clone();
-        old_versions::make(&mut data, change, 0)?;
+        migration::make(&mut data, change, 0)?;
         Ok(data)
     }
 
@@ -122,7 +122,7 @@ impl State {
         let mut topology = topology::of(&self.data);
         if topology.moves.is_some() != self.topology.moves.is_some() {
             // No epoch begins because the rules of version 1 for moves come or go.
-            self.topology.moves = topology.moves.map(|_| old_versions::v1::default_move_rules());
+            self.topology.moves = topology.moves.map(|_| migration::v1::default_move_rules());
         }
         if topology != self.topology {
             self.data.epoch += 1;

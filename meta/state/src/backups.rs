@@ -48,10 +48,6 @@ impl<'a> Location<'a> {
     }
 }
 
-fn check_version(data: &pb::State) -> Result<(), Refusal> {
-    version::need(data, version::V4, "the data cannot be backed up")
-}
-
 fn check_url(url: &str) -> Result<(), Refusal> {
     Location::parse(url).map(drop).map_err(|why| Refusal::new(Code::InvalidValue, why))
 }
@@ -61,7 +57,6 @@ pub(super) fn schedule(
     change: &pb::BackupSchedule,
     now: u64,
 ) -> Result<(), Refusal> {
-    check_version(data)?;
     if change.url.is_empty() {
         data.backups.iter_mut().for_each(|backups| backups.schedule = None);
         return Ok(());
@@ -79,7 +74,6 @@ pub(super) fn schedule(
 }
 
 pub(super) fn order(data: &mut pb::State, change: &pb::BackupOrder) -> Result<(), Refusal> {
-    check_version(data)?;
     check_url(&change.url)?;
     Refusal::unless(change.id != 0, Code::Malformed, || "a backup's id must not be 0".into())?;
     operations::admit(data, Wanted::Backup, &Scope::default())?;
@@ -89,11 +83,10 @@ pub(super) fn order(data: &mut pb::State, change: &pb::BackupOrder) -> Result<()
 
 /// Records a result. One for an earlier order or schedule changes nothing.
 pub(super) fn ended(data: &mut pb::State, change: &pb::BackupResult) -> Result<(), Refusal> {
-    check_version(data)?;
     text::check_text("series", &change.series, TEXT_BYTES_MAX)?;
     let Some(backups) = &mut data.backups else { return Ok(()) };
     let is_good = change.failure.is_empty();
-    let failure = if is_good { String::new() } else { text::reason(&change.failure) };
+    let failure = if is_good { String::new() } else { text::failure(&change.failure) };
     let result = pb::BackupResult { failure, ..change.clone() };
     let is_scheduled = backups.schedule.as_ref().is_some_and(|it| it.url == result.url);
     if backups.ordered.take_if(|it| it.id == result.id && it.url == result.url).is_some() {
@@ -129,9 +122,7 @@ mod tests {
     #[test]
     fn one_backup_is_ordered_at_a_time_and_a_failure_keeps_the_last_good_one() {
         let url = || "file:///a".to_owned();
-        let mut data = pb::State { version: version::V3, ..pb::State::default() };
-        assert!(order(&mut data, &pb::BackupOrder { id: 1, url: url() }).is_err());
-        data.version = version::V4;
+        let mut data = pb::State { version: version::VERSION, ..pb::State::default() };
         for (id, failure) in [(1, ""), (2, "it is full")] {
             assert!(order(&mut data, &pb::BackupOrder { id, url: url() }).is_ok());
             assert!(order(&mut data, &pb::BackupOrder { id: 9, url: url() }).is_err());

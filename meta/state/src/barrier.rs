@@ -15,7 +15,7 @@
 //! barrier cut off, and that has been silent since, is not waited for.
 
 use super::refusal::Refusal;
-use super::{groups, old_versions, text, version};
+use super::{groups, migration, text, version};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use std::collections::BTreeSet;
@@ -49,7 +49,7 @@ impl Waiting {
 #[must_use]
 pub fn waiting(data: &pb::State, epoch: u64, groups: &BTreeSet<u32>) -> Waiting {
     if data.version == version::V1 {
-        return old_versions::v1::waiting(data, epoch);
+        return migration::v1::waiting(data, epoch);
     }
     let is_open = |id: &&u32| data.groups.get(id).is_some_and(|group| group.fence_epoch < epoch);
     let groups: BTreeSet<u32> = groups.iter().filter(is_open).copied().collect();

@@ -8,9 +8,9 @@ use super::text::ranges;
 use super::{
     actions, backups, barrier, eviction, goal, groups, hours, identity, imports, losses, members,
     pairing, placement_rules, product, promotion, proxies, recovery, restore, risks, script_keys,
-    sentinels, server_settings, settings, slots, spares, sweeps, sync, users, version,
+    sentinels, server_settings, settings, slots, spares, sweeps, sync, users,
 };
-use codis_problems::{Phrase, phrase};
+use codis_problems::{Phrase, Reason, phrase};
 use codis_proto::meta::v1 as pb;
 use pb::SlotStep;
 use pb::command::Change;
@@ -81,7 +81,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::ScriptKeysRefuse(change) => script_keys::refuse(data, change),
         Change::RequestsSeen(change) => script_keys::record(data, change),
         Change::HourPassed(change) => hours::passed(data, change),
-        // `version.rs` has the rule of a raise.
+        // The migration has the rule of a raise.
         Change::MemberChange(_) | Change::VersionRaise(_) => Ok(()),
         Change::StateRestore(change) => restore::restore(data, change, now),
         Change::ServersSeen(change) => identity::seen(data, change),
@@ -98,7 +98,8 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::CopiesFound(change) => recovery::note_copies(data, change),
         Change::MaintenanceBegin(change) => crate::maintenance::begin(data, change, now),
         Change::MaintenanceEnd(change) => crate::maintenance::end(data, change),
-        Change::Flush(_) => version::need(data, version::V5, "flushes cannot be recorded"),
+        // It is only for the history.
+        Change::Flush(_) => Ok(()),
     }?;
     Ok(0)
 }
@@ -188,8 +189,8 @@ pub fn describe(change: &Change) -> Phrase {
             let slots = ranges(it.slots.iter().copied());
             let step = step_name(it.step().as_str_name(), "SLOT_STEP_");
             match it.step() {
-                SlotStep::GiveUp => phrase!(MovesGivenUp { slots, reason: it.reason }),
-                _ => phrase!(MovesAdvanced { slots, step }),
+                SlotStep::GiveUp => phrase!(MovesGivenUp { slots, reason: it.reason_code }),
+                _ => phrase!(MovesAdvanced { slots, step: Reason::quote(step) }),
             }
         }
         Change::SlotsSwept(it) => phrase!(SlotsSwept { group: it.group }),
@@ -201,28 +202,30 @@ pub fn describe(change: &Change) -> Phrase {
             (Some(removed), Some(added)) => phrase!(RulesChanged { removed, added }),
         },
         Change::PlacementAdvance(it) => {
-            phrase!(RulesAdvanced { step: step_name(it.step().as_str_name(), "PLACEMENT_STEP_") })
+            phrase!(RulesAdvanced {
+                step: Reason::quote(step_name(it.step().as_str_name(), "PLACEMENT_STEP_"))
+            })
         }
         Change::PlacementSwept(it) => phrase!(RulesSwept { group: it.group }),
         Change::GroupPromoteBegin(it) => {
             phrase!(PromotionBegun { group: it.group, server: it.target })
         }
         Change::GroupFailover(it) => {
-            phrase!(FailoverBegun { group: it.group, server: it.target, reason: it.reason })
+            phrase!(FailoverBegun { group: it.group, server: it.target, reason: it.reason_code })
         }
         Change::GroupPromoteAdvance(it) => {
             let step = step_name(it.step().as_str_name(), "PROMOTE_STEP_");
-            phrase!(PromotionAdvanced { group: it.group, step })
+            phrase!(PromotionAdvanced { group: it.group, step: Reason::quote(step) })
         }
         Change::GroupPromoteAbort(it) => {
-            phrase!(PromotionAborted { group: it.group, reason: it.reason })
+            phrase!(PromotionAborted { group: it.group, reason: it.reason_code })
         }
         Change::GroupPromoteFinish(it) => phrase!(PromotionFinished { group: it.group }),
         Change::GroupSyncBegin(it) => phrase!(SyncQueued { server: it.address }),
         Change::GroupSyncAdvance(it) => phrase!(SyncBegun { server: it.address }),
-        Change::GroupSyncFinish(it) => match it.failure.as_str() {
-            "" => phrase!(SyncFinished { server: it.address }),
-            reason => phrase!(SyncFailed { server: it.address, reason }),
+        Change::GroupSyncFinish(it) => match &it.failure_code {
+            None => phrase!(SyncFinished { server: it.address }),
+            Some(reason) => phrase!(SyncFailed { server: it.address, reason }),
         },
         Change::ServersSeen(it) => phrase!(ServersSeen { facts: seen(it) }),
         Change::ProxyRegister(it) => {
@@ -261,7 +264,7 @@ pub fn describe(change: &Change) -> Phrase {
         Change::BackupOrder(it) => phrase!(BackupOrdered { url: it.url }),
         Change::BackupResult(it) => match it.failure.as_str() {
             "" => phrase!(BackupMade { url: it.url }),
-            reason => phrase!(BackupNotMade { url: it.url, reason }),
+            reason => phrase!(BackupNotMade { url: it.url, reason: Reason::quote(reason) }),
         },
         Change::GoalSet(_) => phrase!(GoalSet {}),
         Change::GoalCancel(_) => phrase!(GoalCancelled {}),
@@ -360,7 +363,9 @@ fn paired(change: &pb::PairingChange) -> Phrase {
         Some(Step::Hold(0)) => phrase!(StandbyGoesOn {}),
         Some(Step::Hold(loss)) => phrase!(StandbyHeld { loss }),
         Some(Step::BeginYield(_)) => phrase!(SwitchoverBegun {}),
-        Some(Step::AbortYield(reason)) => phrase!(SwitchoverAborted { reason }),
+        Some(Step::AbortYield(reason)) => {
+            phrase!(SwitchoverAborted { reason: Reason::quote(reason) })
+        }
         Some(Step::EndYield(_)) => phrase!(PrimaryYielded {}),
         Some(Step::Promote(_)) => phrase!(StandbyPromoting {}),
         Some(Step::Promoted(_)) => phrase!(StandbyPromoted {}),
@@ -441,7 +446,7 @@ fn seen(it: &pb::ServersSeen) -> String {
         ("new announced name", it.announces.keys().collect()),
         ("new name in its master's list", it.listed_as.keys().collect()),
         ("new announced zone", it.zones.keys().collect()),
-        ("back, and left unchanged", it.kept.keys().collect()),
+        ("back, and left unchanged", it.kept_code.keys().collect()),
     ];
     let said = lists.iter().filter(|(_, servers)| !servers.is_empty());
     let said = said.map(|(what, servers)| format!("{what}: {}", listed(servers)));

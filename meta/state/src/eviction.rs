@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use codis_proto::meta::v1 as pb;
 
+use crate::groups;
 use crate::refusal::Refusal;
-use crate::{groups, version};
 
 /// The targets of slot moves that must not evict keys for them.
 #[must_use]
@@ -17,9 +17,9 @@ pub fn must_fit(data: &pb::State) -> BTreeSet<u32> {
     actions.filter(|action| action.must_fit).map(|action| action.target).collect()
 }
 
-/// Those of a command's groups that the state stores.
+/// Those of a command's groups that exist.
 pub(super) fn checked(data: &pb::State, must_fit: &[u32]) -> Vec<u32> {
-    let is_stored = |group: &&u32| data.version >= version::V6 && data.groups.contains_key(group);
+    let is_stored = |group: &&u32| data.groups.contains_key(group);
     BTreeSet::from_iter(must_fit.iter().filter(is_stored).copied()).into_iter().collect()
 }
 
@@ -31,7 +31,6 @@ pub(super) fn allow_moves(data: &mut pb::State, is_allowed: impl Fn(u32) -> bool
 }
 
 pub(super) fn allow(data: &mut pb::State, change: &pb::EvictionAllow) -> Result<(), Refusal> {
-    version::need(data, version::V6, "evictions cannot be allowed")?;
     groups::get(data, change.group)?;
     allow_moves(data, |target| target == change.group);
     let of_rules =

@@ -45,12 +45,8 @@ pub fn leave_of<'a>(goal: &'a pb::Goal, group: u32, address: &str) -> Option<&'a
 
 pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refusal> {
     operations::admit(data, Wanted::Plan, &Scope::default())?;
-    version::need(data, version::V4, "the shape of the product cannot be declared")?;
     let mut goal = change.goal.clone().unwrap_or_default();
-    if data.version < version::V5 {
-        (goal.masters, goal.capacities) = Default::default();
-    }
-    let is_stored = |group: &u32| data.version >= version::V6 && *group <= GROUP_ID_MAX;
+    let is_stored = |group: &u32| *group <= GROUP_ID_MAX;
     goal.must_fit = BTreeSet::from_iter(goal.must_fit).into_iter().filter(is_stored).collect();
     (goal.amendments, goal.fixed_slots, goal.emptied) = Default::default();
     let number = next_number(data);
@@ -69,7 +65,7 @@ pub(super) fn set(data: &mut pb::State, change: &pb::GoalSet) -> Result<(), Refu
         let message = format!("{} has joined another group meanwhile: plan it again", join.address);
         return Err(Refusal::new(Code::EpochConflict, message));
     }
-    let originals = change.originals.clone().filter(|_| data.version >= version::V5);
+    let originals = change.originals.clone();
     if let Some(pb::Originals { settings, server_settings }) = &originals {
         check_settings(data, settings, server_settings)?;
     }
@@ -157,7 +153,6 @@ fn check(data: &pb::State, goal: &pb::Goal) -> Result<(), Refusal> {
 }
 
 pub(super) fn cancel(data: &mut pb::State) -> Result<(), Refusal> {
-    version::need(data, version::V4, "the shape of the product cannot be declared")?;
     give_up(data);
     Ok(())
 }
@@ -171,7 +166,6 @@ pub(super) fn give_up(data: &mut pb::State) {
 }
 
 pub(super) fn reached(data: &mut pb::State, change: &pb::GoalReached) -> Result<(), Refusal> {
-    version::need(data, version::V4, "the shape of the product cannot be declared")?;
     if running(data).is_some_and(|goal| goal.number == change.number) {
         end(data, Phase::Reached);
     }
@@ -191,7 +185,6 @@ fn end(data: &mut pb::State, phase: Phase) {
 /// Records that a drained master has left with keys.
 pub(super) fn note_left_keys(data: &mut pb::State, change: &pb::ServerRetire) {
     if let Some(goal) = &mut data.goal
-        && data.version >= version::V6
         && change.left_keys > 0
     {
         goal.left_keys.insert(change.address.clone(), change.left_keys);

@@ -174,7 +174,6 @@ pub(super) fn set_address(
     data: &mut pb::State,
     change: &pb::ServerSetAddress,
 ) -> Result<(), Refusal> {
-    version::need(data, version::V4, "the address of a server cannot be changed")?;
     let (id, position) = sync::place(data, &change.address)?;
     let new = address::canonical(&change.new_address, Kind::TcpOrPath)?;
     admit_edit(data, id)?;
@@ -229,7 +228,6 @@ pub(super) fn acknowledge(
     data: &mut pb::State,
     change: &pb::ServerAcknowledge,
 ) -> Result<(), Refusal> {
-    version::need(data, version::V4, "a risk cannot be acknowledged")?;
     let (group, position) = sync::place(data, &change.address)?;
     get_mut(data, group).servers[position].acknowledged = change.acknowledged;
     Ok(())

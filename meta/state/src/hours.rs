@@ -11,7 +11,7 @@ pub(super) fn passed(data: &mut pb::State, change: &pb::HourPassed) -> Result<()
     data.hours = change.hours;
     let is_old = |group: &&mut pb::Group| group.promotion_failure_hour + 1 < change.hours;
     for group in data.groups.values_mut().filter(is_old) {
-        group.promotion_failure.clear();
+        group.promotion_failure_code = None;
     }
     super::losses::forget_old(data);
     super::recovery::forget_old(data);

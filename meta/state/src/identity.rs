@@ -14,7 +14,7 @@ use std::mem::replace;
 
 use super::limits::NAME_BYTES_MAX;
 use super::refusal::Refusal;
-use super::version::{self, V4, V5};
+use super::version::V5;
 use super::{groups, sync, text};
 use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
@@ -131,26 +131,24 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
             server.run_id.clone_from(run_id);
         }
     }
-    if data.version >= V4 {
-        note_contents(data, change);
-        for (id, stranded) in &change.stranded {
-            if let Some(group) = data.groups.get_mut(id) {
-                group.stranded = *stranded && group.promotion.is_none();
-            }
+    note_contents(data, change);
+    for (id, stranded) in &change.stranded {
+        if let Some(group) = data.groups.get_mut(id) {
+            group.stranded = *stranded && group.promotion.is_none();
         }
     }
     for (address, announces) in &change.announces {
-        if let Some((group, place)) = groups::find(data, address).filter(|_| data.version >= V5) {
+        if let Some((group, place)) = groups::find(data, address) {
             groups::get_mut(data, group).servers[place].announces = *announces;
         }
     }
     for (address, name) in change.listed_as.iter().filter(|(_, it)| it.len() <= NAME_BYTES_MAX) {
-        if let Some((group, place)) = groups::find(data, address).filter(|_| data.version >= V5) {
+        if let Some((group, place)) = groups::find(data, address) {
             groups::get_mut(data, group).servers[place].listed_as.clone_from(name);
         }
     }
     for (address, zone) in &change.zones {
-        let is_valid = data.version >= V5 && text::check_text("zone", zone, NAME_BYTES_MAX).is_ok();
+        let is_valid = text::check_text("zone", zone, NAME_BYTES_MAX).is_ok();
         if let Some((group, place)) = groups::find(data, address).filter(|_| is_valid) {
             groups::get_mut(data, group).servers[place].datacenter.clone_from(zone);
         }
@@ -164,12 +162,12 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
             server.restarted &= !*in_step;
         }
     }
-    for (address, reason) in &change.kept {
+    for (address, reason) in &change.kept_code {
         if let Some(server) = replica_mut(data, address)
             && let Some(deposed) = &mut server.deposed
         {
             deposed.kept = true;
-            server.sync_failure = text::reason(reason);
+            server.sync_failure_code = crate::reasons::stored(Some(reason));
         }
     }
     Ok(())
@@ -177,7 +175,6 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
 
 /// Records that a process has turned up under the address of another server.
 pub(super) fn found(data: &mut pb::State, change: &pb::ServerFound) -> Result<(), Refusal> {
-    version::need(data, V5, "servers cannot follow their processes")?;
     let pb::ServerFound { address, run_id, known_as, keeps_place } = change;
     let own = sync::place(data, known_as)?;
     let other = match data.spares.contains_key(address) {

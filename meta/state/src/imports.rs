@@ -45,7 +45,6 @@ fn replaces(new: &pb::Import, old: &pb::Import) -> bool {
 }
 
 pub(super) fn change(data: &mut pb::State, change: &pb::ImportChange) -> Result<(), Refusal> {
-    version::need(data, version::V6, "imports and restores cannot be recorded")?;
     let import = change.import.clone().unwrap_or_default();
     let known = data.imports.iter().position(|it| it.token == import.token);
     let own = known.filter(|at| !data.imports[*at].is_overtaken).ok_or_else(|| {

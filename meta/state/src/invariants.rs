@@ -7,7 +7,7 @@ use super::limits::{
     SENTINELS_MAX, SLOT_COUNT, WRITE_ACKS_MAX,
 };
 use super::slots::LEFTOVERS_MAX;
-use super::{actions, placement_rules, promotion, settings, spares, text, version};
+use super::{actions, migration, placement_rules, promotion, spares, text, version};
 use codis_proto::meta::v1 as pb;
 use pb::promotion::Phase as PromotionPhase;
 use pb::slot_action::Phase as SlotPhase;
@@ -241,10 +241,10 @@ fn check_members(data: &pb::State) -> Result<(), String> {
 
 fn check_settings(data: &pb::State) -> Result<(), String> {
     for (name, value) in &data.settings {
-        let spec = settings::find(name).filter(|spec| spec.since <= data.version);
-        let spec = spec.ok_or_else(|| format!("the setting {name:?} is unknown"))?;
-        let canonical = spec.values.canonical(value);
-        let good = canonical.as_ref() == Some(value) && spec.stores(data, value);
+        let valid = migration::settings::values(data, name);
+        let valid = valid.ok_or_else(|| format!("the setting {name:?} is unknown"))?;
+        let good = valid.canonical(value).as_ref() == Some(value)
+            && migration::settings::stores(data, name, value);
         ensure(good, || format!("the setting {name} is {value:?}"))?;
     }
     let may_back_up = data.version >= version::V4;

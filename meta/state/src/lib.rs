@@ -11,7 +11,8 @@
 //! remembers requests for retries. Nothing here depends on Raft, connections or threads.
 //!
 //! **A committed log entry means the same for ever.** The rules of a released [cluster
-//! version](version) never change. A new or different rule applies from a new version on.
+//! version](version) never change. A new or different rule applies from a new version on, and
+//! [`migration`] opens the data of earlier ones.
 
 pub mod actions;
 mod address;
@@ -20,7 +21,6 @@ mod apply;
 pub mod backups;
 pub mod barrier;
 pub mod changes;
-pub mod compatibility;
 pub mod delta;
 pub mod eviction;
 pub mod goal;
@@ -33,7 +33,7 @@ pub mod limits;
 pub mod losses;
 pub mod maintenance;
 mod members;
-mod old_versions;
+pub mod migration;
 pub mod operations;
 pub mod own_replicas;
 pub mod pairing;
@@ -42,6 +42,7 @@ pub mod placement_rules;
 mod product;
 pub mod promotion;
 mod proxies;
+pub mod reasons;
 pub mod recovery;
 mod refusal;
 pub mod restore;
@@ -63,12 +64,10 @@ pub mod users;
 pub mod version;
 
 pub use address::{canonical_address, server_address};
-pub use old_versions::UndoneMove;
-pub use old_versions::v1::move_rules_of;
 pub use refusal::Refusal;
 pub use snapshot::SnapshotError;
-pub use text::{check_name, ranges, reason};
-pub use version::VERSION;
+pub use text::{check_name, ranges};
+pub use version::{VERSION, is_upgraded};
 
 use codis_proto::meta::v1 as pb;
 use retries::Retries;
@@ -83,9 +82,9 @@ pub struct State {
     /// Requests whose retries return the first outcome instead of running again.
     retries: Retries,
     /// Under cluster version 1: the same log as a member of version 2 reads it. See
-    /// [`old_versions`].
+    /// [`migration`].
     as_v2: Option<Box<State>>,
-    undone: Vec<UndoneMove>,
+    undone: Vec<migration::UndoneMove>,
     /// After this epoch, only users have changed. It is not stored, so members may differ.
     epoch_before_users: u64,
 }

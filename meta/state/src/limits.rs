@@ -32,19 +32,13 @@ pub const ADDRESS_BYTES_MAX: usize = 256;
 pub const NAME_BYTES_MAX: usize = 128;
 /// Length of a text that a proxy reports about itself, and of a setting, in bytes.
 pub const TEXT_BYTES_MAX: usize = 512;
-/// How many bytes of a failure's reason are kept.
-pub const REASON_BYTES_MAX: usize = 512;
+/// Size of a stored reason, in bytes.
+pub const REASON_BYTES_MAX: usize = 1536;
+/// Length of an argument of a reason, and of a failure that is only a text, in bytes.
+pub const REASON_VALUE_BYTES_MAX: usize = 512;
+/// How deeply reasons are nested. A protobuf decoder refuses messages that are too deep.
+pub const REASON_DEPTH_MAX: usize = 8;
 /// Remembered requests.
 pub const REMEMBERED_MAX: usize = 8192;
 /// Size of a command, in bytes. The largest one carries a backup.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
-
-/// The version of the link protocol between proxies and the group in this release. It is the
-/// highest cluster version that a proxy supports.
-pub const PROTOCOL: u32 = 6;
-/// Proxies of this version and later accept orders.
-pub const PROTOCOL_OF_ORDERS: u32 = 2;
-/// The oldest version of it that is still supported.
-pub const PROTOCOL_MIN: u32 = 1;
-
-const _: () = assert!(PROTOCOL == super::VERSION, "a proxy supports what a member does");

@@ -4,7 +4,7 @@
 use super::groups;
 use super::pairing::holds::{self, unlist};
 use super::refusal::Refusal;
-use super::version::{self, V5, V6};
+use super::version::{V5, V6};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::data_loss::{Cause, Extent};
@@ -150,7 +150,6 @@ pub(super) fn of_restart(
     change: &pb::MasterRestarted,
     unix_ms: u64,
 ) -> Result<(), Refusal> {
-    version::need(data, V5, "a loss cannot be stored")?;
     let loss = change.loss.clone().unwrap_or_default();
     super::identity::check_run(&loss.server, &change.run_id)?;
     let group = groups::get(data, loss.group)?;
@@ -160,7 +159,7 @@ pub(super) fn of_restart(
     if group.restarted_run_id != change.run_id {
         groups::get_mut(data, loss.group).restarted_run_id.clone_from(&change.run_id);
         let (hour, cause, successor) = (data.hours, Cause::Restart.into(), String::new());
-        if !(change.has_all_data && data.version >= V6) {
+        if !change.has_all_data {
             add(data, pb::DataLoss { unix_ms, hour, cause, successor, omitted: 0, ..loss });
         }
     }
@@ -172,7 +171,6 @@ pub(super) fn acknowledge(
     data: &mut pb::State,
     change: &pb::LossesAcknowledge,
 ) -> Result<(), Refusal> {
-    version::need(data, V5, "a loss cannot be acknowledged")?;
     if let Some(id) = change.ids.iter().find(|id| !(1..=data.loss_id_last).contains(id)) {
         let message = format!("there is no loss {id}: see `codis-admin loss list`");
         return Err(Refusal::new(Code::InvalidValue, message));

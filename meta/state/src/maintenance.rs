@@ -6,7 +6,7 @@ use pb::RefusalCode as Code;
 use crate::limits::ADDRESS_BYTES_MAX;
 use crate::operations::{self, Scope, Wanted};
 use crate::refusal::Refusal;
-use crate::{text, version};
+use crate::text;
 
 /// The longest time limit: a week.
 pub const SECONDS_MAX: u64 = 7 * 24 * 3600;
@@ -32,7 +32,6 @@ pub(super) fn begin(
     change: &pb::MaintenanceBegin,
     now: u64,
 ) -> Result<(), Refusal> {
-    version::need(data, version::V6, "a machine cannot be in maintenance")?;
     let new = change.maintenance.clone().unwrap_or_default();
     for name in [&new.machine].into_iter().chain(&new.servers).chain(&new.proxies) {
         text::check_text("address", name, ADDRESS_BYTES_MAX)?;
@@ -59,7 +58,6 @@ pub(super) fn begin(
 }
 
 pub(super) fn end(data: &mut pb::State, change: &pb::MaintenanceEnd) -> Result<(), Refusal> {
-    version::need(data, version::V6, "a machine cannot be in maintenance")?;
     text::check_text("machine", &change.machine, ADDRESS_BYTES_MAX)?;
     data.maintenances.retain(|machine, it| {
         *machine != change.machine || ![0, it.until_unix_ms].contains(&change.until_unix_ms)

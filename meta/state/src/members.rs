@@ -6,7 +6,6 @@
 use super::limits::{ADDRESS_BYTES_MAX, MEMBERS_SEEN_MAX, NAME_BYTES_MAX};
 use super::refusal::Refusal;
 use super::text;
-use super::version::V5;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 
@@ -15,8 +14,7 @@ pub(super) fn started(data: &mut pb::State, change: &pb::MemberStarted) -> Resul
         "the command names no member: report it".into()
     })?;
     text::check_text("member's version", &change.version, NAME_BYTES_MAX)?;
-    let since_v5 = |text: &String| if data.version >= V5 { text.clone() } else { String::new() };
-    let (zone, machine) = (since_v5(&change.zone), since_v5(&change.machine));
+    let (zone, machine) = (change.zone.clone(), change.machine.clone());
     text::check_text("member's zone", &zone, NAME_BYTES_MAX)?;
     text::check_text("member's machine", &machine, ADDRESS_BYTES_MAX)?;
     let seen = &mut data.members_seen;

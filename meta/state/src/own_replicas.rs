@@ -1,12 +1,12 @@
 //! Tells a group's own replicas from others that follow its master, such as one for reports.
 //!
-//! WAIT counts both. But a failover asks only the former, so only they count for `write_acks`. A
-//! product of release 0.4 has raised that setting for the latter, so there they count too.
+//! WAIT counts both. But a failover asks only the former, so only they count for `write_acks`.
+//! Only until the upgrade of a product that behaves as release 0.4 has finished, both count.
 
 use codis_proto::meta::v1 as pb;
 
-use crate::compatibility::Compatibility;
-use crate::version::V6;
+use crate::migration::settings::behaves_as;
+use crate::version::{V4, V6};
 
 /// The replicas that count; `None` until the leader has named a server of the group.
 #[must_use]
@@ -20,7 +20,7 @@ pub fn of(data: &pb::State, group: &pb::Group) -> Option<pb::OwnReplicas> {
     let names = |servers: Vec<&pb::Server>| -> Vec<String> {
         servers.into_iter().map(|server| server.listed_as.clone()).collect()
     };
-    let counts_outside = Compatibility::of(data).counts_outside_replicas();
+    let counts_outside = behaves_as(data) == V4;
     let ignored = if counts_outside { names(others) } else { Vec::new() };
     let is_known = group.servers.iter().any(|server| !server.listed_as.is_empty());
     is_known.then(|| pb::OwnReplicas { names: names(own), counts_outside, ignored })

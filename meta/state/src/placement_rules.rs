@@ -230,7 +230,8 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::PlacementAdvance) -> Re
     if !fits || epoch != change.phase_epoch || under_way.rules != change.rules {
         return Err(wrong());
     }
-    let receipts = actions::checked_receipts(data, &change.receipts)?;
+    let receipts = &change.receipts;
+    actions::check_receipts(receipts)?;
     match step {
         Step::Copy | Step::Prepare => check_calm(data)?,
         Step::Done => barrier::refuse_open(data, epoch, &groups_with_slots(data))?,
@@ -257,9 +258,11 @@ pub(super) fn advance(data: &mut pb::State, change: &pb::PlacementAdvance) -> Re
     match step {
         // The problem is over. It may have told the operator to remove keys, which are now the
         // copies.
-        Step::Copy => under_way.failure.clear(),
-        Step::Note if change.reason.is_empty() => under_way.failure.clear(),
-        Step::RollBack | Step::Note => under_way.failure = text::reason(&change.reason),
+        Step::Copy => under_way.failure_code = None,
+        Step::Note if change.reason_code.is_none() => under_way.failure_code = None,
+        Step::RollBack | Step::Note => {
+            under_way.failure_code = crate::reasons::stored(change.reason_code.as_ref())
+        }
         _ => {}
     }
     if step == Step::Done {
@@ -286,7 +289,7 @@ fn check_calm(data: &pb::State) -> Result<(), Refusal> {
 
 /// Records that a group no longer has keys from earlier rules.
 pub(super) fn swept(data: &mut pb::State, change: &pb::PlacementSwept) -> Result<(), Refusal> {
-    if data.version >= crate::version::V6 && change.number > 0 {
+    if change.number > 0 {
         super::sweeps::record_of_rules(data, change.group, change.number);
     }
     forget_leftovers(data, change.group);
@@ -311,7 +314,7 @@ pub(super) fn yield_to_failover(data: &mut pb::State, id: u32) {
         && matches!(change.phase, Some(Phase::Preparing(_)))
     {
         change.phase = Some(Phase::Copying(Copying {}));
-        change.failure = reason!(NewMasterMeanwhile { group: id }).to_string();
+        change.failure_code = Some(reason!(NewMasterMeanwhile { group: id }).into());
     }
 }
 

@@ -15,8 +15,8 @@
 use super::address::{self, Kind};
 use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
-use super::version::{V3, V4, V6};
-use super::{actions, barrier, groups, identity, losses, placement_rules, text};
+use super::version::V4;
+use super::{actions, barrier, groups, identity, losses, placement_rules, reasons};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -73,7 +73,7 @@ pub(super) fn begin(data: &mut pb::State, change: &pb::GroupPromoteBegin) -> Res
     let phase = Some(Phase::Preparing(barrier::at(epoch)));
     let group = groups::get_mut(data, change.group);
     group.promotion = Some(pb::Promotion { target, previous, epoch, phase, failover: None });
-    group.promotion_failure.clear();
+    group.promotion_failure_code = None;
     Ok(())
 }
 
@@ -87,7 +87,7 @@ pub(super) fn begin_failover(
     operations::admit(data, Wanted::Failover, &Scope::of_groups([group.id]))?;
     let position = position_of_target(group, &target)?;
     identity::refuse_twin(data, &target)?;
-    let donor = if data.version >= V3 { change.donor.clone() } else { String::new() };
+    let donor = change.donor.clone();
     if !donor.is_empty() {
         let is_other = ![0, position].contains(&groups::position(group, &donor)?);
         Refusal::unless(is_other, Code::Malformed, || {
@@ -99,7 +99,7 @@ pub(super) fn begin_failover(
     Refusal::unless(is_current, Code::EpochConflict, || {
         format!("a server of group {} was synced meanwhile: compare its servers again", group.id)
     })?;
-    let compared = if data.version >= V6 { change.compared.clone() } else { Default::default() };
+    let compared = change.compared.clone();
     for (address, run_id) in &compared {
         groups::position(group, address)?;
         identity::check_run(address, run_id)?;
@@ -107,8 +107,6 @@ pub(super) fn begin_failover(
     actions::yield_to_failover(data, change.group);
     placement_rules::yield_to_failover(data, change.group);
     let epoch = data.epoch + 1;
-    let shutdown = change.shutdown && data.version >= V4;
-    let loss = change.loss.filter(|_| data.version >= V4);
     let group = groups::get_mut(data, change.group);
     // Nothing can be copied from a master that is gone. Running syncs wait for the new one.
     for sync in group.servers.iter_mut().filter_map(|server| server.sync.as_mut()) {
@@ -123,17 +121,18 @@ pub(super) fn begin_failover(
         epoch,
         phase: Some(Phase::Preparing(barrier::at(epoch))),
         failover: Some(Failover {
-            reason: text::reason(&change.reason),
+            reason: String::new(),
+            reason_code: reasons::stored(change.reason_code.as_ref()),
             tick: change.tick,
             cut_off: change.cut_off,
             acks: change.acks,
             donor,
-            shutdown,
-            loss,
+            shutdown: change.shutdown,
+            loss: change.loss,
             compared,
         }),
     });
-    group.promotion_failure.clear();
+    group.promotion_failure_code = None;
     Ok(())
 }
 
@@ -175,7 +174,7 @@ pub(super) fn advance(
             if data.version >= V4 {
                 losses::of_promotion(data, change, now);
             }
-            let holds_clients = change.holds_clients && data.version >= V6;
+            let holds_clients = change.holds_clients;
             set_phase(data, id, Phase::Finished(Finished { holds_clients }));
             Ok(())
         }
@@ -199,9 +198,9 @@ fn name_new_master(group: &mut pb::Group, now: u64) {
     let is_target = |server: &pb::Server| server.address == promotion.target;
     let position = group.servers.iter().position(is_target);
     let position = position.expect("no server leaves a group while its master is being changed");
-    if let Some(Failover { reason, tick, .. }) = &promotion.failover {
-        let (epoch, tick, reason) = (promotion.epoch, *tick, reason.clone());
-        let deposed = pb::Deposed { epoch, tick, reason, unix_ms: now, ..Default::default() };
+    if let Some(Failover { reason_code, tick, .. }) = &promotion.failover {
+        let (epoch, tick, reason_code) = (promotion.epoch, *tick, reason_code.clone());
+        let deposed = pb::Deposed { epoch, tick, reason_code, unix_ms: now, ..Default::default() };
         group.servers[0].deposed = Some(deposed);
         // From now on: whether it was restarted since it was replaced.
         group.servers[0].restarted = false;
@@ -213,7 +212,7 @@ fn name_new_master(group: &mut pb::Group, now: u64) {
     }
     let mut master = group.servers.remove(position);
     // Old failures to follow do not matter any more: the others follow it now.
-    master.sync_failure.clear();
+    master.sync_failure_code = None;
     (master.deposed, master.in_step, master.restarted) = (None, false, false);
     group.servers.insert(0, master);
 }
@@ -238,16 +237,17 @@ pub(super) fn abort(
     let group = groups::get_mut(data, change.group);
     let found = group.servers.iter_mut().find(|server| server.address == target);
     if let Some(server) = found.filter(|_| may_have_left) {
-        let reason = reason!(PromotionWasAborted {}).to_string();
+        let reason_code = Some(reason!(PromotionWasAborted {}).into());
         let epoch = change.epoch;
         let (unix_ms, spare) = (now, true);
-        let deposed = pb::Deposed { epoch, tick, reason, unix_ms, spare, ..Default::default() };
+        let deposed =
+            pb::Deposed { epoch, tick, reason_code, unix_ms, spare, ..Default::default() };
         server.deposed = Some(deposed);
         // It has all data, until the leader sees that it falls behind.
         server.in_step = true;
     }
     group.promotion = None;
-    group.promotion_failure = text::reason(&change.reason);
+    group.promotion_failure_code = reasons::stored(change.reason_code.as_ref());
     (group.promotion_failure_unix_ms, group.promotion_failure_hour) = (now, hour);
     Ok(())
 }
@@ -266,7 +266,7 @@ pub(super) fn finish(
         )
     })?;
     let group = groups::get(data, change.group)?;
-    for address in change.not_following.keys().chain(&change.absent) {
+    for address in change.not_following_code.keys().chain(&change.absent) {
         let position = groups::position(group, address)?;
         Refusal::unless(position != 0, Code::ServerIsMaster, || {
             format!("{address} is the master of group {} and follows no one", group.id)
@@ -274,22 +274,23 @@ pub(super) fn finish(
     }
     let group = groups::get_mut(data, change.group);
     let promotion = group.promotion.take().unwrap_or_default();
-    group.promotion_failure.clear();
+    group.promotion_failure_code = None;
     let previous = group.servers.iter().find(|server| server.address == promotion.previous);
     let replaced = previous.and_then(|server| server.deposed.as_ref());
     let (loss, successor_tick) = replaced.map_or((None, 0), |it| (it.loss, it.successor_tick));
     for server in &mut group.servers {
         let is_absent = change.absent.contains(&server.address) && server.deposed.is_none();
-        let reason = reason!(AbsentAtPromotion {}).to_string();
-        if let Some(why) = change.not_following.get(&server.address) {
-            server.sync_failure = text::reason(why);
+        let reason = reason!(AbsentAtPromotion {});
+        if let Some(why) = change.not_following_code.get(&server.address) {
+            server.sync_failure_code = reasons::stored(Some(why));
         } else if is_absent && (server.has_followed || server.address == promotion.previous) {
             let tick = promotion.failover.as_ref().map_or(0, |failover| failover.tick);
             let (epoch, unix_ms, spare, absent) = (change.epoch, now, true, true);
             let deposed = pb::Deposed {
                 epoch,
                 tick,
-                reason,
+                reason: String::new(),
+                reason_code: Some(reason.into()),
                 unix_ms,
                 spare,
                 absent,
@@ -300,7 +301,7 @@ pub(super) fn finish(
             server.deposed = Some(deposed);
         } else if is_absent {
             // It may have data of its own, which only an operator may give up.
-            server.sync_failure = reason!(SyncWhenBack { reason }).to_string();
+            server.sync_failure_code = Some(reason!(SyncWhenBack { reason }).into());
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Proxies: their identity, their presence, and the epoch that each has applied.
 
 use super::address::{self, Kind};
-use super::limits::{NAME_BYTES_MAX, PROTOCOL_MIN, PROXIES_MAX, TEXT_BYTES_MAX};
+use super::limits::{NAME_BYTES_MAX, PROXIES_MAX, TEXT_BYTES_MAX};
 use super::refusal::Refusal;
 use super::{text, version};
 use codis_proto::meta::v1 as pb;
@@ -86,33 +86,7 @@ fn check_product(data: &pb::State, change: &pb::ProxyRegister) -> Result<(), Ref
             change.product, data.product
         )
     })?;
-    let is_of_v1 = change.protocol == version::V1 && change.process == 0;
-    Refusal::unless(!is_of_v1 || data.version <= version::V2, Code::ProxyTooOld, || {
-        format!(
-            "the proxy is of release 0.1, which cannot read the fences of cluster version {}: \
-             upgrade the proxy",
-            data.version
-        )
-    })?;
-    Refusal::unless(change.protocol >= PROTOCOL_MIN, Code::ProxyTooOld, || {
-        format!(
-            "the proxy (version {:?}) uses version {} of the link protocol, but this group needs \
-             {PROTOCOL_MIN} or newer: upgrade the proxy",
-            change.version, change.protocol
-        )
-    })?;
-    let knows_rules = change.protocol >= version::V5 || !super::placement_rules::has_whole(data);
-    Refusal::unless(knows_rules, Code::ProxyTooOld, || {
-        "the proxy is older than release 0.5, and cannot follow the placement rule for a whole \
-         database: upgrade the proxy"
-            .into()
-    })?;
-    let knows_users = change.protocol >= version::V5 || data.users.is_empty();
-    Refusal::unless(knows_users, Code::ProxyTooOld, || {
-        "the proxy is older than release 0.5, and would ignore the product's users: upgrade the \
-         proxy"
-            .into()
-    })?;
+    super::migration::check_proxy(data, change)?;
     let foreign = change.cluster != 0 && change.cluster != data.cluster;
     Refusal::unless(!foreign, Code::ProductMismatch, || {
         "the proxy's persisted topology is from another metadata group of the same product name: \

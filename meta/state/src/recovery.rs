@@ -15,7 +15,7 @@ use pb::restore_check::Marks;
 use super::limits::SLOT_COUNT;
 use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
-use super::version::{self, V5};
+use super::version;
 use super::{actions, goal, groups, identity, invariants, placement_rules, slots, topology, users};
 
 /// For how many hours evidence counts if no slot is in doubt.
@@ -81,7 +81,6 @@ pub(super) fn begin(data: &mut pb::State, backup: &pb::State, check: &pb::Restor
 }
 
 pub(super) fn check(data: &mut pb::State, check: &pb::RestoreCheck) -> Result<(), Refusal> {
-    version::need(data, V5, "a restored topology cannot be checked")?;
     let mut next = data.clone();
     let Some(mut restored) = next.restored.take() else { return Ok(()) };
     // Keys of a slot that migrates under cluster version 1 are on two groups.
@@ -324,7 +323,6 @@ pub(super) fn choose(data: &mut pb::State, slots: impl IntoIterator<Item = u32>)
 }
 
 pub(super) fn recover(data: &mut pb::State, change: &pb::SlotsRecover) -> Result<(), Refusal> {
-    version::need(data, V5, "slots cannot be recovered")?;
     let mut admitted = BTreeSet::new();
     for (slot, group) in &change.owners {
         if admitted.insert(groups::get_with_master(data, *group)?.id) {
@@ -358,7 +356,6 @@ pub fn has_unknown_copies(data: &pb::State, group: u32, (slot, source): (u32, u3
 
 /// Makes the copies of a move that the lost group had begun leftovers.
 pub(super) fn note_copies(data: &mut pb::State, change: &pb::CopiesFound) -> Result<(), Refusal> {
-    version::need(data, version::V6, "the copies of an interrupted move cannot be removed")?;
     groups::get_with_master(data, change.group)?;
     operations::admit(data, Wanted::Sweep, &Scope::default())?;
     Refusal::unless(change.order_last == data.order_last, Code::EpochConflict, || {

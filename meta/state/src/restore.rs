@@ -17,10 +17,8 @@
 //! - A standby may have been promoted, which its servers show.
 
 use super::refusal::Refusal;
-use super::{
-    actions, goal, invariants, old_versions, pairing, promotion, recovery, spares, version,
-};
-use codis_problems::reason;
+use super::{actions, goal, invariants, migration, pairing, promotion, recovery, spares, version};
+use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::slot_action::{Pending, Phase};
@@ -37,8 +35,8 @@ pub const TERMS_SKIPPED: u64 = 1_000_000;
 pub const LOSSES_SKIPPED: u64 = 1_000_000;
 
 /// Why changes at a barrier were rolled back.
-fn rolled_back() -> String {
-    reason!(AtBarrierInBackup {}).to_string()
+fn rolled_back() -> Reason {
+    reason!(AtBarrierInBackup {})
 }
 
 pub(super) fn restore(
@@ -52,7 +50,7 @@ pub(super) fn restore(
     })?;
     let backup = read_backup(data, backup)?;
     let mut restored = match data.version {
-        version::V1 => old_versions::v1::merged(data, &backup),
+        version::V1 => migration::v1::merged(data, &backup),
         _ => merged(data, &backup, now),
     };
     pairing::restore(&mut restored, change.check.as_ref());
@@ -90,7 +88,7 @@ fn check_room(data: &pb::State) -> Result<(), Refusal> {
 
 /// Checks a backup, and converts it to the cluster version of this group.
 fn read_backup(data: &pb::State, backup: &pb::State) -> Result<pb::State, Refusal> {
-    let known = backup.version <= version::stored(data.version);
+    let known = backup.version <= migration::stored_version(data.version);
     Refusal::unless(known, Code::UnsupportedVersion, || {
         format!(
             "the backup has cluster version {}, but this group has {}: upgrade every member and \
@@ -109,13 +107,14 @@ fn read_backup(data: &pb::State, backup: &pb::State) -> Result<pb::State, Refusa
     })?;
     let mut backup = backup.clone();
     if data.version > version::V2 {
-        backup = old_versions::from_stored(backup);
+        backup = migration::from_stored(backup);
     } else if backup.version != 0 {
         // These releases take every backup for one of their own.
         backup.version = data.version;
+        migration::reasons::read(&mut backup);
     }
     invariants::check(&backup).map_err(broken)?;
-    version::convert(&mut backup, data.version);
+    migration::convert(&mut backup, data.version);
     Ok(backup)
 }
 
@@ -174,7 +173,8 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         server.listed_as.clear();
         server.has_missed_promotion = false;
         if server.sync.take().is_some() {
-            server.sync_failure = reason!(CheckMasterAndSync { reason: rolled_back() }).to_string();
+            server.sync_failure_code =
+                Some(reason!(CheckMasterAndSync { reason: rolled_back() }).into());
         }
     }
     restored.slots.iter_mut().filter(|slot| actions::is_preparing(slot)).for_each(roll_back);
@@ -186,7 +186,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
         if let Some(change) = &mut placement.change {
             // It may have ended since. Then the keys at their new places are not copies.
             change.phase = Some(pb::placement_change::Phase::Pending(Pending {}));
-            change.failure = rolled_back();
+            change.failure_code = Some(rolled_back().into());
         }
     }
     restored.groups.values_mut().for_each(|group| group.sweeps.clear());
@@ -201,12 +201,12 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
 fn abort(group: &mut pb::Group, now: u64, hour: u64) {
     group.promotion = None;
     (group.promotion_failure_unix_ms, group.promotion_failure_hour) = (now, hour);
-    group.promotion_failure = reason!(CheckMaster { reason: rolled_back() }).to_string();
+    group.promotion_failure_code = Some(reason!(CheckMaster { reason: rolled_back() }).into());
 }
 
 fn roll_back(slot: &mut pb::Slot) {
     if let Some(action) = slot.action.as_mut() {
         action.phase = Some(Phase::Pending(Pending {}));
-        action.failure = rolled_back();
+        action.failure_code = Some(rolled_back().into());
     }
 }

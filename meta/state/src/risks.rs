@@ -4,7 +4,6 @@ use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 
 use super::refusal::Refusal;
-use super::version::{self, V5};
 use super::{groups, text};
 
 /// How many acknowledgements the state holds.
@@ -20,7 +19,6 @@ pub(super) fn acknowledge(
     data: &mut pb::State,
     change: &pb::RiskAcknowledge,
 ) -> Result<(), Refusal> {
-    version::need(data, V5, "risks cannot be acknowledged")?;
     let risk = change.risk.clone().unwrap_or_default();
     let pb::Risk { code, group } = &risk;
     text::check_name("risk's code", code)?;

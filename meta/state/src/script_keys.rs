@@ -10,11 +10,10 @@ use pb::placement_change::Phase;
 use prost::Message as _;
 
 use crate::actions::has_copies;
-use crate::compatibility::Compatibility;
 use crate::placement_rules::groups_with_slots;
 use crate::refusal::Refusal;
 use crate::settings::{self, Setting};
-use crate::version::{self, V6};
+use crate::version::V6;
 
 /// How many kinds of requests are stored.
 pub const KINDS_MAX: usize = 96;
@@ -43,7 +42,6 @@ pub(crate) fn in_force(data: &pb::State) -> pb::ScriptKeys {
 #[must_use]
 pub fn refuses_unchecked_code(data: &pb::State) -> bool {
     settings::text(data, Setting::ScriptKeys) == "refuse"
-        && Compatibility::of(data).refuses_unchecked_code()
 }
 
 /// Whether the checks may let a script use keys of other servers, so that they must keep it away
@@ -53,7 +51,7 @@ pub fn guards_copies(data: &pb::State) -> bool {
     data.version >= V6
         && match settings::text(data, Setting::ScriptKeys) {
             "report" => true,
-            // Under an older compatibility, some functions are only reported.
+            // Scripts may have written such keys before they were refused.
             "refuse" => may_have_misplaced(data),
             _ => false,
         }
@@ -92,7 +90,6 @@ pub(crate) fn copies(data: &pb::State) -> BTreeMap<u32, Vec<pb::Copies>> {
 }
 
 pub(crate) fn refuse(data: &mut pb::State, change: &pb::ScriptKeysRefuse) -> Result<(), Refusal> {
-    version::need(data, V6, "misplaced keys cannot be moved")?;
     let ended = || Refusal::new(Code::InvalidValue, "that move has ended: check its state");
     if change.slots.is_empty() {
         let next = data.placement.as_mut().and_then(|placement| placement.change.as_mut());
@@ -114,7 +111,6 @@ pub(crate) fn refuse(data: &mut pb::State, change: &pb::ScriptKeysRefuse) -> Res
 }
 
 pub(crate) fn record(data: &mut pb::State, seen: &pb::RequestsSeen) -> Result<(), Refusal> {
-    version::need(data, V6, "requests cannot be recorded")?;
     let fits = seen.kinds.len() <= KINDS_MAX
         && seen.kinds.iter().all(|kind| kind.cross_slot.len() <= KIND_BYTES_MAX);
     Refusal::unless(fits, Code::LimitReached, || {

@@ -3,10 +3,9 @@
 //!
 //! The state stores only settings that differ from their defaults, in canonical spelling.
 
-use super::compatibility::{Compatibility, RELEASES};
 use super::limits::{TEXT_BYTES_MAX, WRITE_ACKS_MAX};
 use super::refusal::Refusal;
-use super::{text as texts, version};
+use super::{migration, text as texts};
 use codis_problems::{Phrase, english, phrase};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -18,7 +17,6 @@ use std::collections::BTreeMap;
 #[allow(missing_docs, reason = "each is described in its row of SPECS")]
 pub enum Setting {
     BarrierDeadline,
-    Compatibility,
     FailoverAfter,
     FailoverBusyWait,
     FailoverKeepDiverged,
@@ -36,9 +34,7 @@ pub enum Setting {
     MigrationDurability,
     MigrationSnapshot,
     MigrationMbPerSecond,
-    MigrationBatchTime,
     MigrationBigBytes,
-    MigrationBigElements,
     ReplaceAfter,
     ScriptKeys,
     SentinelClientTimeout,
@@ -76,46 +72,25 @@ pub struct Spec {
     pub setting: Setting,
     /// Its name; the same as in Codis if Codis has it.
     pub name: &'static str,
-    /// The first cluster version that has it. Members of an older release would refuse it.
-    pub since: u32,
     /// The valid values.
     pub values: Values,
-    /// Its default in a new product, in canonical spelling.
+    /// Its default, in canonical spelling.
     pub default: &'static str,
     /// What it does.
     pub about: &'static str,
 }
 
 impl Spec {
-    /// Its default in a product.
+    /// Its default in a product. That differs from [`Spec::default`] only during an upgrade.
     #[must_use]
     pub fn default_in(&self, data: &pb::State) -> &'static str {
-        match self.setting {
-            Setting::MigrationAsyncNumkeys if data.version == version::V1 => "500",
-            Setting::Compatibility => Compatibility::of_version(data.version).release(),
-            Setting::FailoverBusyWait => Compatibility::of(data).busy_wait(),
-            _ => self.default,
-        }
+        migration::settings::former_default(data, self.name).unwrap_or(self.default)
     }
 
-    /// Whether it is accepted only for the sake of older scripts.
+    /// Whether it is a setting of Codis 3.2 that has no meaning here.
     #[must_use]
     pub fn has_no_effect(&self) -> bool {
-        use Setting::{
-            MigrationAsyncMaxbulks, MigrationBatchTime, MigrationBigElements, MigrationMethod,
-        };
-        matches!(
-            self.setting,
-            MigrationMethod | MigrationAsyncMaxbulks | MigrationBatchTime | MigrationBigElements
-        )
-    }
-
-    /// Whether a value that an operator gives is stored. If the default depends on `compatibility`,
-    /// any value is, so that it outlasts a change of that.
-    pub(crate) fn stores(&self, data: &pb::State, value: &str) -> bool {
-        let default_may_change =
-            self.setting == Setting::FailoverBusyWait && data.version >= version::V6;
-        default_may_change || value != self.default_in(data)
+        matches!(self.setting, Setting::MigrationMethod | Setting::MigrationAsyncMaxbulks)
     }
 }
 
@@ -125,12 +100,11 @@ const HOUR: u64 = 3_600 * SECOND;
 const GB: u64 = 1 << 30;
 
 macro_rules! specs {
-    ($($setting:ident $name:literal $since:ident $values:expr, $default:literal,
+    ($($setting:ident $name:literal $values:expr, $default:literal,
         $about:literal;)*) => {
         [$(Spec {
             setting: Setting::$setting,
             name: $name,
-            since: version::$since,
             values: $values,
             default: $default,
             about: $about,
@@ -138,78 +112,68 @@ macro_rules! specs {
     };
 }
 
-/// The values with which new products start. As defaults, they could break programs that work.
-pub const OF_NEW_PRODUCTS: [(&str, &str); 2] =
-    [("maint_notifications", "true"), ("script_keys", "refuse")];
-
 /// Every setting, sorted by name within its family.
-pub const SPECS: [Spec; 33] = specs! {
-    BarrierDeadline "barrier_deadline" V1 Values::Time(100 * MS, 60 * SECOND), "2s",
+pub const SPECS: [Spec; 30] = specs! {
+    BarrierDeadline "barrier_deadline" Values::Time(100 * MS, 60 * SECOND), "2s",
         "How long clients of a slot wait at a barrier before the change is rolled back";
-    Compatibility "compatibility" V6 Values::Choice(&RELEASES), "0.6",
-        "The release whose defaults and meanings apply; an upgrade never raises it";
-    FailoverAfter "failover_after" V2 Values::Time(0, HOUR), "2s",
+    FailoverAfter "failover_after" Values::Time(0, HOUR), "2s",
         "How long a master must be silent before a replica replaces it; 0 leaves that to operators";
-    FailoverBusyWait "failover_busy_wait" V5 Values::Time(0, HOUR), "10s",
+    FailoverBusyWait "failover_busy_wait" Values::Time(0, HOUR), "10s",
         "How long a master may be silent if a request that can take long was sent to it before";
-    FailoverKeepDiverged "failover_keep_diverged" V2 Values::Flag, "false",
+    FailoverKeepDiverged "failover_keep_diverged" Values::Flag, "false",
         "Leave a replaced master alone if it has writes that the new master lacks, or an older snapshot";
-    FailoverLagWait "failover_lag_wait" V4 Values::Time(0, HOUR), "30s",
+    FailoverLagWait "failover_lag_wait" Values::Time(0, HOUR), "30s",
         "How long a failover waits if it would lose more than `failover_max_lag`";
-    FailoverMaxLag "failover_max_lag" V4 Values::Time(0, HOUR), "1s",
+    FailoverMaxLag "failover_max_lag" Values::Time(0, HOUR), "1s",
         "Beyond this lag, a failover waits, and keeps the old master's data; 0 means no limit";
-    MaintNotifications "maint_notifications" V4 Values::Flag, "false",
-        "A proxy that stops names another one to clients that ask; new products start with `true`";
-    MigrationMethod "migration_method" V1 Values::Choice(&["sync", "semi-async"]), "semi-async",
+    MaintNotifications "maint_notifications" Values::Flag, "true",
+        "A proxy that stops names another one to clients that ask";
+    MigrationMethod "migration_method" Values::Choice(&["sync", "semi-async"]), "semi-async",
         "No effect: accepted for compatibility with Codis";
-    MigrationParallelSlots "migration_parallel_slots" V1 Values::Number(1, 1024), "1024",
+    MigrationParallelSlots "migration_parallel_slots" Values::Number(1, 1024), "1024",
         "How many slots may move at a time";
-    MigrationAsyncMaxbulks "migration_async_maxbulks" V1 Values::Number(1, 1_000_000), "200",
+    MigrationAsyncMaxbulks "migration_async_maxbulks" Values::Number(1, 1_000_000), "200",
         "No effect: accepted for compatibility with Codis";
-    MigrationAsyncMaxbytes "migration_async_maxbytes" V1 Values::Size(1, GB), "32mb",
+    MigrationAsyncMaxbytes "migration_async_maxbytes" Values::Size(1, GB), "32mb",
         "The most bytes in one step";
-    MigrationAsyncNumkeys "migration_async_numkeys" V1 Values::Number(1, 1_000_000), "1000",
+    MigrationAsyncNumkeys "migration_async_numkeys" Values::Number(1, 1_000_000), "1000",
         "The most keys in one step";
-    MigrationTimeout "migration_timeout" V1 Values::Time(MS, HOUR), "30s",
+    MigrationTimeout "migration_timeout" Values::Time(MS, HOUR), "30s",
         "How long the target may be out of reach before its moves are given up";
-    MigrationInterval "migration_interval" V1 Values::Time(0, SECOND), "0s",
+    MigrationInterval "migration_interval" Values::Time(0, SECOND), "0s",
         "The pause between steps";
-    MigrationDisabled "migration_disabled" V1 Values::Flag, "false",
+    MigrationDisabled "migration_disabled" Values::Flag, "false",
         "Pauses all moves of slots and discards unfinished copies";
-    MigrationDurability "migration_durability" V1
+    MigrationDurability "migration_durability"
         Values::Choice(&["replica", "aof", "none"]), "replica",
         "Where copies must be stored before slots are handed over";
-    MigrationSnapshot "migration_snapshot" V2 Values::Choice(&["auto", "always", "never"]), "auto",
+    MigrationSnapshot "migration_snapshot" Values::Choice(&["auto", "always", "never"]), "auto",
         "Whether keys are copied from a snapshot of the source, for which it forks";
-    MigrationMbPerSecond "migration_mb_per_second" V3 Values::Number(0, 1_000_000), "0",
+    MigrationMbPerSecond "migration_mb_per_second" Values::Number(0, 1_000_000), "0",
         "The most megabytes per second that all moves together copy; 0 means no limit";
-    MigrationBatchTime "migration_batch_time" V1 Values::Time(MS / 10, SECOND), "225us",
-        "No longer has an effect: see `migration_async_numkeys`";
-    MigrationBigBytes "migration_big_bytes" V1 Values::Size(1 << 10, GB), "1mb",
+    MigrationBigBytes "migration_big_bytes" Values::Size(1 << 10, GB), "1mb",
         "Larger keys are copied in pieces";
-    MigrationBigElements "migration_big_elements" V1 Values::Number(100, 1_000_000_000), "10000",
-        "No longer has an effect: see `migration_big_bytes`";
-    ReplaceAfter "replace_after" V4 Values::Time(0, 720 * HOUR), "10m",
+    ReplaceAfter "replace_after" Values::Time(0, 720 * HOUR), "10m",
         "How long a replica must be down before a spare takes its place; 0 turns that off";
-    ScriptKeys "script_keys" V4 Values::Choice(&["refuse", "report", "off"]), "report",
-        "What happens if a script uses a key of another server; new products start with `refuse`";
-    SentinelClientTimeout "sentinel_client_timeout" V1 Values::Time(MS, HOUR), "10s",
+    ScriptKeys "script_keys" Values::Choice(&["refuse", "report", "off"]), "refuse",
+        "What happens if a script uses a key of another server";
+    SentinelClientTimeout "sentinel_client_timeout" Values::Time(MS, HOUR), "10s",
         "How long a sentinel may take to answer";
-    SentinelQuorum "sentinel_quorum" V1 Values::Number(1, 1000), "2",
+    SentinelQuorum "sentinel_quorum" Values::Number(1, 1000), "2",
         "How many sentinels must find a master down";
-    SentinelParallelSyncs "sentinel_parallel_syncs" V1 Values::Number(1, 1000), "1",
+    SentinelParallelSyncs "sentinel_parallel_syncs" Values::Number(1, 1000), "1",
         "How many replicas follow a new master at a time";
-    SentinelDownAfter "sentinel_down_after" V1 Values::Time(MS, 24 * HOUR), "30s",
+    SentinelDownAfter "sentinel_down_after" Values::Time(MS, 24 * HOUR), "30s",
         "How long a server must be silent to be down";
-    SentinelFailoverTimeout "sentinel_failover_timeout" V1 Values::Time(MS, 24 * HOUR), "5m",
+    SentinelFailoverTimeout "sentinel_failover_timeout" Values::Time(MS, 24 * HOUR), "5m",
         "How long a failover may take";
-    SentinelNotificationScript "sentinel_notification_script" V1 Values::Text, "",
+    SentinelNotificationScript "sentinel_notification_script" Values::Text, "",
         "Passed on to the sentinels";
-    SentinelClientReconfigScript "sentinel_client_reconfig_script" V1 Values::Text, "",
+    SentinelClientReconfigScript "sentinel_client_reconfig_script" Values::Text, "",
         "Passed on to the sentinels";
-    WriteAcks "write_acks" V2 Values::Number(0, WRITE_ACKS_MAX as u64), "0",
+    WriteAcks "write_acks" Values::Number(0, WRITE_ACKS_MAX as u64), "0",
         "How many replicas must confirm a write before the client gets its reply";
-    WriteAcksTimeout "write_acks_timeout" V2 Values::Time(10 * MS, 60 * SECOND), "1s",
+    WriteAcksTimeout "write_acks_timeout" Values::Time(10 * MS, 60 * SECOND), "1s",
         "How long the replicas may take to confirm it; then the client gets an error";
 };
 
@@ -361,33 +325,35 @@ pub(super) fn set(data: &mut pb::State, change: &pb::SettingsSet) -> Result<(), 
 pub fn set_values(data: &mut pb::State, values: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let mut canonical = Vec::with_capacity(values.len());
     for (name, value) in values {
-        let spec = find(name).ok_or_else(|| {
-            let message = format!(
-                "there is no setting {name:?}: `codis-admin config get` lists all; the settings of \
-                 a proxy are in its proxy.toml"
-            );
-            Refusal::new(Code::SettingUnknown, message)
-        })?;
-        Refusal::unless(spec.since <= data.version, Code::SettingUnknown, || {
-            format!("{name} cannot be set yet: {}", version::FINISH_UPGRADE)
-        })?;
+        let valid = migration::settings::values(data, name).ok_or_else(|| unknown(name))?;
         if value.is_empty() {
-            canonical.push((spec, None));
+            canonical.push((name, None));
             continue;
         }
-        let value = spec.values.canonical(value).ok_or_else(|| {
-            let message = format!("{name} cannot be {value:?}: give {}", spec.values.describe());
+        let value = valid.canonical(value).ok_or_else(|| {
+            let message = format!("{name} cannot be {value:?}: give {}", valid.describe());
             Refusal::new(Code::SettingInvalid, message)
         })?;
-        canonical.push((spec, Some(value)));
+        canonical.push((name, Some(value)));
     }
-    for (spec, value) in canonical {
-        match value.filter(|value| spec.stores(data, value)) {
-            Some(value) => data.settings.insert(spec.name.into(), value),
-            None => data.settings.remove(spec.name),
+    for (name, value) in canonical {
+        match value.filter(|value| migration::settings::stores(data, name, value)) {
+            Some(value) => data.settings.insert(name.clone(), value),
+            None => data.settings.remove(name),
         };
     }
     Ok(())
+}
+
+fn unknown(name: &str) -> Refusal {
+    let message = match migration::settings::is_removed(name) {
+        true => format!("the setting {name} has been removed: leave it out"),
+        false => format!(
+            "there is no setting {name:?}: `codis-admin config get` lists all; the settings of a \
+             proxy are in its proxy.toml"
+        ),
+    };
+    Refusal::new(Code::SettingUnknown, message)
 }
 
 /// The table of the settings, as in `docs/reference/product-settings.md`.
@@ -409,7 +375,7 @@ mod tests {
     fn every_setting_has_its_row_with_a_default_in_range() {
         for (place, spec) in SPECS.iter().enumerate() {
             assert_eq!(spec.setting as usize, place, "{}", spec.name);
-            let new = pb::State { version: version::VERSION, ..pb::State::default() };
+            let new = pb::State { version: crate::VERSION, ..pb::State::default() };
             assert_eq!(spec.default_in(&new), spec.default);
             assert_eq!(spec.values.canonical(spec.default).as_deref(), Some(spec.default));
         }

@@ -1,6 +1,6 @@
 //! Snapshots: converts the whole state to bytes and back.
 
-use super::{State, VERSION, invariants, old_versions};
+use super::{State, VERSION, invariants, migration};
 use codis_proto::meta::v1 as pb;
 use prost::Message;
 
@@ -32,7 +32,7 @@ impl State {
     pub fn snapshot(&self) -> Vec<u8> {
         // Two concatenated messages are parsed as one message with the fields of both.
         let remembered = pb::State { remembered: self.retries.to_list(), ..pb::State::default() };
-        let data = old_versions::to_stored(&self.data);
+        let data = migration::to_stored(&self.data);
         let mut bytes = Vec::with_capacity(data.encoded_len() + remembered.encoded_len());
         data.encode_raw(&mut bytes);
         remembered.encode_raw(&mut bytes);
@@ -50,7 +50,7 @@ impl State {
             let release = super::version::release_of(&data);
             return Err(SnapshotError::Version { found: data.version, release });
         }
-        let data = old_versions::from_stored(data);
+        let data = migration::from_stored(data);
         invariants::check(&data).map_err(SnapshotError::Broken)?;
         Ok(Self::of(data))
     }

@@ -14,6 +14,7 @@ use super::address::{self, Kind};
 use super::limits::{GROUP_ID_MAX, NAME_BYTES_MAX, SPARES_MAX};
 use super::refusal::Refusal;
 use super::{goal, groups, identity, pairing, sync, text, version};
+use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::server_retire::Fate;
@@ -30,12 +31,7 @@ pub fn members(group: &pb::Group) -> impl Iterator<Item = &pb::Server> + Clone {
     servers.filter(|(position, server)| !is_replaced(*position, server)).map(|(_, server)| server)
 }
 
-fn check_version(data: &pb::State) -> Result<(), Refusal> {
-    version::need(data, version::V4, "spares cannot be used")
-}
-
 fn get<'a>(data: &'a pb::State, address: &str) -> Result<(String, &'a pb::Spare), Refusal> {
-    check_version(data)?;
     let address = address::canonical(address, Kind::TcpOrPath)?;
     match data.spares.get(&address) {
         Some(spare) => Ok((address, spare)),
@@ -54,7 +50,6 @@ fn refuse_full(data: &pb::State, address: &str) -> Result<(), Refusal> {
 }
 
 pub(super) fn add(data: &mut pb::State, change: &pb::SpareAdd) -> Result<(), Refusal> {
-    check_version(data)?;
     let address = address::canonical(&change.address, Kind::TcpOrPath)?;
     text::check_text("data center", &change.datacenter, NAME_BYTES_MAX)?;
     groups::refuse_taken(data, &address)?;
@@ -139,8 +134,9 @@ pub(super) fn take_back(
     let (datacenter, run_id) = (spare.datacenter.clone(), change.run_id.clone());
     let add = pb::ServerAdd { group, address, datacenter, replica_reads: false, run_id };
     groups::add_server(data, &add)?;
-    let reason = "it was down, and a spare has taken its place".to_owned();
-    let absent = pb::Deposed { epoch, reason, unix_ms: now, spare: true, ..Default::default() };
+    let reason_code = Some(reason!(ReplacedBySpare {}).into());
+    let absent =
+        pb::Deposed { epoch, reason_code, unix_ms: now, spare: true, ..Default::default() };
     let deposed = record.deposed.unwrap_or(absent);
     if let Some(server) = groups::get_mut(data, group).servers.last_mut() {
         server.deposed =
@@ -152,11 +148,7 @@ pub(super) fn take_back(
 }
 
 pub(super) fn retire(data: &mut pb::State, change: &pb::ServerRetire) -> Result<(), Refusal> {
-    check_version(data)?;
     let (group, position) = sync::place(data, &change.address)?;
-    if change.fate() == Fate::Discarded {
-        version::need(data, version::V5, "a server that leaves cannot be emptied")?;
-    }
     let server = data.groups[&group].servers[position].clone();
     let address = server.address.clone();
     refuse_full(data, &address)?;

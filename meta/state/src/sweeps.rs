@@ -10,7 +10,7 @@ use codis_proto::meta::v1 as pb;
 
 use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
-use super::{actions, groups, script_keys, slots, version};
+use super::{actions, groups, script_keys, slots};
 
 /// How many sweeps a group remembers. Those of one hour between the same servers count as one.
 ///
@@ -100,7 +100,6 @@ pub fn undone(
 
 /// Makes the keys of sweeps that were undone leftovers again.
 pub(super) fn undo(data: &mut pb::State, change: &pb::SweepsUndone) -> Result<(), Refusal> {
-    version::need(data, version::V4, "old copies cannot be removed again")?;
     groups::get(data, change.group)?;
     operations::admit(data, Wanted::Sweep, &Scope::default())?;
     let handed = |(slot, receipt): (u32, Option<&pb::Receipt>)| {
@@ -135,7 +134,7 @@ mod tests {
     #[test]
     fn with_misplaced_keys_a_snapshot_undoes_only_the_sweeps_after_it() {
         let mut data = pb::State {
-            version: version::V6,
+            version: crate::VERSION,
             groups: [(1, pb::Group::default())].into(),
             slots: vec![pb::Slot { group: 2, swept_at: vec![1], ..Default::default() }; 100],
             requests_seen: Some(pb::RequestsSeen {

@@ -8,7 +8,7 @@ use super::address::{self, Kind};
 use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
 use super::version::V5;
-use super::{groups, identity, text};
+use super::{groups, identity, reasons};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 
@@ -88,20 +88,20 @@ pub(super) fn finish(data: &mut pb::State, change: &pb::GroupSyncFinish) -> Resu
     // A waiting sync can only end by failing, which cancels it.
     let running = phase(data, &change.address, change.order, true);
     let at = match running {
-        Err(_) if !change.failure.is_empty() => phase(data, &change.address, change.order, false)?,
+        Err(_) if change.failure_code.is_some() => {
+            phase(data, &change.address, change.order, false)?
+        }
         at => at?,
     };
     let server = server_mut(data, at);
     (server.sync, server.expendable_run) = (None, String::new());
-    if change.failure.is_empty() {
+    if change.failure_code.is_none() {
         // Whether it still lacks data that it had before a restart shows later.
         (server.deposed, server.in_step, server.has_followed) = (None, true, true);
         (server.incomplete, server.has_missed_promotion) = (false, false);
     }
-    server.sync_failure = match change.failure.as_str() {
-        "" => String::new(),
-        failure => text::reason(failure),
-    };
+    server.sync_failure_code =
+        change.failure_code.as_ref().and_then(|it| reasons::stored(Some(it)));
     groups::get_mut(data, at.0).sync_steps += 1;
     Ok(())
 }

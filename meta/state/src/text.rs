@@ -1,6 +1,6 @@
-//! Texts in the state: names, what proxies report about themselves, and reasons.
+//! Texts in the state: names, what proxies report about themselves, and failures.
 
-use super::limits::{NAME_BYTES_MAX, REASON_BYTES_MAX, TEXT_BYTES_MAX};
+use super::limits::{NAME_BYTES_MAX, REASON_VALUE_BYTES_MAX, TEXT_BYTES_MAX};
 use super::refusal::Refusal;
 use codis_proto::meta::v1::RefusalCode as Code;
 
@@ -26,12 +26,12 @@ pub(super) fn check_text(what: &str, text: &str, bytes_max: usize) -> Result<(),
     })
 }
 
-/// A reason as it is stored: never empty, and truncated to the limit.
-pub fn reason(text: &str) -> String {
+/// A failure without a code as it is stored: never empty, and truncated to the limit.
+pub(super) fn failure(text: &str) -> String {
     if text.is_empty() {
         return "no reason was given".into();
     }
-    text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
+    text[..text.floor_char_boundary(REASON_VALUE_BYTES_MAX)].to_owned()
 }
 
 /// Lists some of `names`, and how many more there are.
@@ -79,11 +79,11 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_is_cut_between_characters() {
-        assert_eq!(reason(""), "no reason was given");
-        assert_eq!(reason("why"), "why");
-        let cut = reason(&"\u{20ac}".repeat(REASON_BYTES_MAX));
-        assert!(cut.len() <= REASON_BYTES_MAX && cut.len() > REASON_BYTES_MAX - 3);
+    fn a_failure_is_cut_between_characters() {
+        assert_eq!(failure(""), "no reason was given");
+        assert_eq!(failure("why"), "why");
+        let cut = failure(&"\u{20ac}".repeat(REASON_VALUE_BYTES_MAX));
+        assert!(cut.len() <= REASON_VALUE_BYTES_MAX && cut.len() > REASON_VALUE_BYTES_MAX - 3);
     }
 
     #[test]

@@ -4,10 +4,9 @@ use codis_proto::meta::v1 as pb;
 use pb::slot_action::Phase;
 use std::collections::BTreeSet;
 
-use super::compatibility::Compatibility;
 use super::settings::{self, Setting};
 use super::{
-    old_versions, own_replicas, pairing, placement_rules, promotion, recovery, users, version,
+    migration, own_replicas, pairing, placement_rules, promotion, recovery, users, version,
 };
 
 /// The topology of `data`, at its epoch.
@@ -39,20 +38,22 @@ pub fn of(data: &pb::State) -> pb::Topology {
             one.locked |= one.to != 0 && is_changing(number);
         }
     }
-    pb::Topology {
+    let mut topology = pb::Topology {
         epoch: data.epoch,
         groups,
         slots,
-        moves: old_versions::v1::move_rules(data),
+        moves: None,
         removals: data.removals,
         placement: placement_rules::with_whole_as(
             data.placement.as_ref().map_or(&[], |all| &all.rules),
             crate::placement::WHOLE_FOR_PROXIES,
         ),
-        rules: (data.version >= version::V4 && has_servers).then(|| rules(data)),
+        rules: has_servers.then(|| rules(data)),
         users: data.users.clone(),
         proxies: if users::have_limits(&data.users) { data.proxies.len() as u32 } else { 0 },
-    }
+    };
+    migration::adapt_topology(data, &mut topology);
+    topology
 }
 
 fn rules(data: &pb::State) -> pb::ProxyRules {
@@ -62,13 +63,8 @@ fn rules(data: &pb::State) -> pb::ProxyRules {
         collects_misplaced: crate::script_keys::is_collecting(data),
         manual_failover: leaves_it && data.sentinels.is_empty(),
         maint_notifications: settings::flag(data, Setting::MaintNotifications),
-        checks_functions: data.version >= version::V5,
         access: pairing::access(data).into(),
-        compatibility: if data.version >= version::V6 {
-            Compatibility::of(data).version()
-        } else {
-            0
-        },
+        ..Default::default()
     }
 }
 
@@ -114,7 +110,8 @@ fn of_standby(pairing: &pb::Pairing, group: pb::TopologyGroup) -> pb::TopologyGr
 /// A replica that is being filled, or could not be, has old data or none.
 fn may_serve_reads(server: &pb::Server) -> bool {
     let filling = server.sync.as_ref().is_some_and(|sync| sync.running);
-    let is_sound = server.sync_failure.is_empty() && server.deposed.is_none() && !server.incomplete;
+    let is_sound =
+        server.sync_failure_code.is_none() && server.deposed.is_none() && !server.incomplete;
     server.replica_reads && !filling && is_sound
 }
 

@@ -160,7 +160,7 @@ fn rules_are_added_as_typed_or_by_program_name_and_removed_by_their_keys() {
     let ended = at(&served.address, "placement add --program bullmq").done();
     assert_eq!(ended.stdout, "the rules are in effect (epoch 2)\n");
     let shown = at(&served.address, "placement list").done().stdout;
-    assert!(shown.contains("jobs") && shown.contains("bull:<queue>:*"), "{shown}");
+    assert!(shown.contains("jobs") && shown.contains("bull:*"), "{shown}");
     at(&served.address, "placement remove --db 1").done();
     assert_eq!(fake.held().placement.rules.len(), 1);
     at(&served.address, "placement remove --program bullmq").done();

@@ -6,12 +6,12 @@ use codis_testbed::{Process, Proxy, eventually};
 use serde_json::Value as Json;
 
 use crate::list::{ANY, List};
-use crate::product::Product;
+use crate::product::{Product, program};
 
 /// The paths whose content is a server's INFO, or depends on timing. All of them are gRPC messages,
 /// so their fields are in the list as such.
 fn is_opaque(path: &str) -> bool {
-    [".facts.info", "].stats", ".sources", ".action", "].usage"]
+    [".facts.info", "].stats", ".sources", ".action", "].usage", ".agreed_unix_ms"]
         .iter()
         .any(|end| path.ends_with(end))
         || (path.starts_with("json codis-admin keys") && path.contains('.'))
@@ -115,7 +115,7 @@ pub(crate) fn operate(product: &Product, proxy: &Proxy, found: &mut List) {
 /// Notes both kinds of events.
 fn watch(product: &Product, folder: &std::path::Path, found: &mut List) {
     let args = [format!("--meta={}", product.member.address()), "--json".into(), "watch".into()];
-    let watcher = Process::start(&product.programs.path("codis-admin"), &args, &folder.join("out"));
+    let watcher = Process::start(&program("codis-admin"), &args, &folder.join("out"));
     let event = |word: &str| {
         let printed = watcher.printed();
         serde_json::from_str::<Json>(printed.lines().find(|line| line.contains(word))?).ok()
@@ -128,9 +128,9 @@ fn watch(product: &Product, folder: &std::path::Path, found: &mut List) {
     }
 }
 
-/// Sets each setting to its default, to its limits or choices, and to the promised values. The
-/// product must not have servers yet, because it could not work with some of the limits.
-pub(crate) fn settings(product: &Product, promised: &List, found: &mut List) {
+/// Sets each setting to its default, and to its limits or choices. The product must not have
+/// servers yet, because it could not work with some of the limits.
+pub(crate) fn settings(product: &Product, found: &mut List) {
     let all: Json = serde_json::from_str(&product.admin.run("--json config get")).expect("JSON");
     for setting in all["settings"].as_array().expect("a list of settings") {
         let text = |field: &str| setting[field].as_str().expect("text");
@@ -141,9 +141,8 @@ pub(crate) fn settings(product: &Product, promised: &List, found: &mut List) {
             Some((_, range)) => range.split(" to ").collect(),
             None => values.split(" or ").filter(|word| !word.contains(' ')).collect(),
         };
-        values.extend(promised.after(&prefix).chain([text("default")]));
-        let flags = if name == "compatibility" { "--no-wait --confirm" } else { "--no-wait" };
-        let set = |value| product.admin.try_run(&format!("config set {name}={value} {flags}"));
+        values.insert(text("default"));
+        let set = |value| product.admin.try_run(&format!("config set {name}={value} --no-wait"));
         for value in values.into_iter().filter(|value| !value.is_empty()) {
             if set(value).code == Some(0) {
                 found.add(format!("{prefix}{value}"), ANY);

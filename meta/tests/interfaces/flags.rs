@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::list::{ANY, List};
-use crate::product::Programs;
+use crate::product::run;
 
 /// Spellings that the help does not show.
 const ALIASES: [&str; 5] = [
@@ -17,30 +17,30 @@ const ALIASES: [&str; 5] = [
 /// Has the flags of Codis's own codis-admin, which the help does not show either.
 const LEGACY: &str = include_str!("../../admin/src/compat/mod.rs");
 
-pub(crate) fn observe(programs: &Programs, found: &mut List) {
+pub(crate) fn observe(found: &mut List) {
     let all = ["codis-proxy", "codis-meta", "codis-admin", "codis-loadtest", "codis-fe"];
-    for program in all.into_iter().filter(|program| programs.has(program)) {
-        command(programs, program, &BTreeSet::new(), found);
+    for program in all {
+        command(program, &BTreeSet::new(), found);
         for (case, flag) in [("success", "--version"), ("invalid command line", "--no-such-flag")] {
-            let code = programs.run(&format!("{program} {flag}")).code;
+            let code = run(&format!("{program} {flag}")).code;
             found.add(format!("exit {program}: {case}"), code.unwrap_or(-1));
         }
     }
     for program in ["codis-proxy", "codis-meta"] {
-        let code = programs.run(&format!("{program} --config /dev/null/none.toml")).code;
+        let code = run(&format!("{program} --config /dev/null/none.toml")).code;
         found.add(format!("exit {program}: failure"), code.unwrap_or(-1));
-        let file = programs.run(&format!("{program} --default-config")).out;
+        let file = run(&format!("{program} --default-config")).out;
         let file = toml::from_str(&file).expect("the default configuration is TOML");
         found.add_json(&format!("config {program} "), &file, |_| false);
     }
     for alias in ALIASES {
-        if programs.run(&format!("{alias} value --help")).code == Some(0) {
+        if run(&format!("{alias} value --help")).code == Some(0) {
             found.add(format!("flag {alias}"), "value");
         }
     }
     let is_flag = |text: &&str| text.starts_with("--") && !text.contains([' ', '=']);
     for flag in LEGACY.split('"').filter(is_flag) {
-        let ran = programs.run(&format!("codis-admin {flag}"));
+        let ran = run(&format!("codis-admin {flag}"));
         if ran.code == Some(2) && !ran.err.starts_with("error:") && !ran.err.contains("Usage:") {
             found.add(format!("legacy codis-admin {flag}"), "advice");
         }
@@ -48,8 +48,8 @@ pub(crate) fn observe(programs: &Programs, found: &mut List) {
 }
 
 /// Notes a command and its subcommands. Flags that a parent has too are only noted there.
-fn command(programs: &Programs, path: &str, inherited: &BTreeSet<String>, found: &mut List) {
-    let help = programs.run(&format!("{path} --help")).out;
+fn command(path: &str, inherited: &BTreeSet<String>, found: &mut List) {
+    let help = run(&format!("{path} --help")).out;
     found.add(format!("command {path}"), ANY);
     let usage = help.lines().find(|line| line.starts_with("Usage:")).unwrap_or_default();
     // A new required argument would break every script.
@@ -78,7 +78,7 @@ fn command(programs: &Programs, path: &str, inherited: &BTreeSet<String>, found:
         }
     }
     for name in subcommands.iter().filter(|name| *name != "help") {
-        command(programs, &format!("{path} {name}"), &flags, found);
+        command(&format!("{path} {name}"), &flags, found);
     }
 }
 

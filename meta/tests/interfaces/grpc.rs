@@ -14,12 +14,6 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use crate::list::{ANY, List};
 use crate::product::Product;
 
-/// Fields that two releases have under different names, as (former name, name now). A .proto file
-/// can only have one of them. The number and the type are still compared, and JSON has both names.
-/// No field may be added here: do not rename it.
-const RENAMED: [(&str, &str); 1] =
-    [("codis.meta.v1.Slot.given_away_by", "codis.meta.v1.Slot.leftovers_at")];
-
 const FILES: [&str; 3] =
     ["codis/admin/v1/admin.proto", "codis/link/v1/link.proto", "codis/member/v1/member.proto"];
 
@@ -35,10 +29,7 @@ pub(crate) fn observe(product: &Product, found: &mut List) {
     for message in pool.all_messages() {
         found.add(format!("grpc message {}", message.full_name()), ANY);
         for field in message.fields() {
-            let renamed = RENAMED.iter().filter(|(_, now)| *now == field.full_name());
-            for name in renamed.map(|(former, _)| *former).chain([field.full_name()]) {
-                found.add(format!("grpc field {name}"), describe(&field));
-            }
+            found.add(format!("grpc field {}", field.full_name()), describe(&field));
         }
     }
     for kind in pool.all_enums() {

@@ -106,6 +106,10 @@ pub(crate) fn read(product: &Product, proxy: &Proxy, found: &mut List) {
         all("group").filter(|server| server["stats"].is_object()).count() == 3
             && all("proxy").any(|proxy| proxy["stats"]["ops"]["total"].as_u64() > Some(50))
     });
+    eventually("the member has compared the clocks", || {
+        let page = http_get(product.member.address(), "/metrics").body;
+        page.contains("codis_meta_clock_offset_seconds{")
+    });
     let (member, proxy) = (Port::of_member(product, proxy), Port::of_proxy(proxy));
     MEMBER_READS.split(' ').for_each(|route| member.read("GET", route, found));
     PROXY_READS.split(' ').for_each(|route| proxy.read("GET", route, found));

@@ -8,22 +8,13 @@ use serde_json::Value as Json;
 /// The type of an item that only has to exist, or whose value did not show its type.
 pub(crate) const ANY: &str = "any";
 
-const HEAD: &str = "# Written by `make interfaces`. Never remove or change a line.";
+const HEAD: &str = "# Written by `make interfaces`.";
 
 /// Items by name. An item can have several types, such as a field that is an integer or a float.
 #[derive(Debug, Default)]
 pub(crate) struct List(BTreeMap<String, BTreeSet<String>>);
 
 impl List {
-    pub(crate) fn parse(text: &str) -> Self {
-        let mut list = Self::default();
-        for line in text.lines().filter(|line| !line.starts_with('#')) {
-            let (name, kind) = line.split_once(" => ").unwrap_or((line, ANY));
-            list.add(name, kind);
-        }
-        list
-    }
-
     pub(crate) fn add(&mut self, name: impl Display, kind: impl Display) {
         self.0.entry(name.to_string()).or_default().insert(kind.to_string());
     }
@@ -39,10 +30,10 @@ impl List {
             Json::Array(_) => "array",
             Json::Object(_) => "object",
         };
-        self.add(name, kind);
         if is_opaque(name) {
-            return;
+            return self.add(name, ANY);
         }
+        self.add(name, kind);
         for item in value.as_array().into_iter().flatten() {
             self.add_json(&format!("{name}[]"), item, is_opaque);
         }
@@ -50,29 +41,6 @@ impl List {
             let key = if is_data(key) { "*" } else { key };
             self.add_json(&format!("{name}.{key}"), field, is_opaque);
         }
-    }
-
-    pub(crate) fn extend(&mut self, other: Self) {
-        for (name, kinds) in other.0 {
-            self.0.entry(name).or_default().extend(kinds);
-        }
-    }
-
-    /// The rest of each name that begins with `prefix`.
-    pub(crate) fn after<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.keys().filter_map(move |name| name.strip_prefix(prefix))
-    }
-
-    /// A sentence for each item that `found` lacks, or has with another type.
-    pub(crate) fn broken_by(&self, found: &Self) -> Vec<String> {
-        let broken = |(name, kinds): (&String, &BTreeSet<String>)| {
-            let Some(now) = found.0.get(name) else { return Some(format!("removed: {name}")) };
-            // A required argument may become optional.
-            let is_relaxed = name.ends_with("required arguments") && now.last() <= kinds.first();
-            let lost = kinds.difference(now).find(|kind| *kind != ANY && !is_relaxed)?;
-            Some(format!("changed: {name} was {lost:?}, and is {now:?}"))
-        };
-        self.0.iter().filter_map(broken).collect()
     }
 }
 
@@ -96,18 +64,19 @@ fn is_data(key: &str) -> bool {
     is_token || key.contains(':') || key.parse::<u64>().is_ok()
 }
 
-#[test]
-fn a_removed_item_and_a_changed_type_are_reported() {
-    let promised = List::parse("gone => string\nchanged => integer\nkept => float\nuntyped");
-    let found = List::parse("changed => string\nkept => float\nuntyped => array\nnew => string");
-    let expected = [r#"changed: changed was "integer", and is {"string"}"#, "removed: gone"];
-    assert_eq!(promised.broken_by(&found), expected);
+/// The lines that only one of two lists has, with `-` or `+` before them. A running product may
+/// show more than the snapshot has, such as a passing problem, so that is no change.
+pub(crate) fn changes(before: &str, now: &str) -> Vec<String> {
+    let [before, now] = [before, now].map(|text| text.lines().collect::<BTreeSet<_>>());
+    let removed = before.difference(&now).map(|line| format!("- {line}"));
+    let may_pass =
+        |line: &str| ["http ", "json ", "metric ", "resp"].iter().any(|it| line.starts_with(it));
+    let added = now.difference(&before).filter(|line| !may_pass(line));
+    removed.chain(added.map(|line| format!("+ {line}"))).collect()
 }
 
 #[test]
-fn writing_the_list_again_drops_neither_an_item_nor_a_type() {
-    let mut promised = List::parse("gone\nchanged => integer");
-    promised.extend(List::parse("changed => string\nnew"));
-    let expected = format!("{HEAD}\nchanged => integer\nchanged => string\ngone\nnew\n");
-    assert_eq!(promised.to_string(), expected);
+fn removed_changed_and_added_items_are_reported() {
+    let changes = changes("gone\nkept\nsize => integer", "json x\nkept\nnew\nsize => string");
+    assert_eq!(changes, ["- gone", "- size => integer", "+ new", "+ size => string"]);
 }

@@ -5,15 +5,15 @@ use serde_json::Value as Json;
 
 use crate::admin::report;
 use crate::list::List;
-use crate::product::Programs;
+use crate::product::{program, run};
 
-pub(crate) fn observe(programs: &Programs, proxy: &Proxy, found: &mut List) {
+pub(crate) fn observe(proxy: &Proxy, found: &mut List) {
     let target = format!("--target {} --clients 2 --json", proxy.address());
     for (command, rest) in [
         ("run", "--warmup 0s --duration 1500ms --rate 200 --mix set --quiet"),
         ("check", "--duration 1s --rate 200 --timeout 30s"),
     ] {
-        let ran = programs.run(&format!("codis-loadtest {command} {target} {rest}"));
+        let ran = run(&format!("codis-loadtest {command} {target} {rest}"));
         match serde_json::from_str(&ran.out) {
             Ok(json) => {
                 found.add_json(&format!("json codis-loadtest {command} "), &json, is_opaque)
@@ -21,24 +21,23 @@ pub(crate) fn observe(programs: &Programs, proxy: &Proxy, found: &mut List) {
             Err(_) => report(command, &ran.err),
         }
     }
-    let failed = programs.run("codis-loadtest check --faults /dev/null/none.toml");
+    let failed = run("codis-loadtest check --faults /dev/null/none.toml");
     found.add("exit codis-loadtest: failure", failed.code.unwrap_or(-1));
-    cluster(programs, found);
+    cluster(found);
 }
 
 fn is_opaque(_: &str) -> bool {
     false
 }
 
-fn cluster(programs: &Programs, found: &mut List) {
+fn cluster(found: &mut List) {
     let folder = tempfile::tempdir().expect("a temporary folder can be made");
     let [proxy, admin, member] = [(); 3].map(|()| free_port());
     let args = split_words(&format!(
         "cluster --json --members 1 --proxies 1 --shards 1 --groups 1 --replicas 1 \
          --proxy-port {proxy} --admin-port {admin} --member-port {member}"
     ));
-    let program = programs.path("codis-loadtest");
-    let mut cluster = Process::start(&program, &args, &folder.path().join("out"));
+    let mut cluster = Process::start(&program("codis-loadtest"), &args, &folder.path().join("out"));
     let addresses = |printed: &str| {
         let json = &printed[printed.find('{')?..];
         serde_json::Deserializer::from_str(json).into_iter::<Json>().next()?.ok()

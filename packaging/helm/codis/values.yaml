@@ -9,8 +9,7 @@ product: codis-demo
 groups: 2
 # Replicas per group, besides the master.
 replicas: 1
-# Product settings: docs/reference/product-settings.md. One that you remove here gets its former value back,
-# unless the product's `compatibility` is 0.4.
+# Product settings: docs/reference/product-settings.md. One that you remove here gets its former value back.
 settings:
   # A proxy that stops would send its clients to another pod, and some would never return to the Service.
   maint_notifications: false
@@ -91,8 +90,7 @@ monitoring:
 meta:
   # The id of the member in each pod. A member that has lost its volume needs a new one.
   ids: [1, 2, 3]
-  # Whether the members must be spread evenly over the nodes: required or preferred. If empty, as server.antiAffinity,
-  # but preferred after an upgrade from the chart of 0.4.
+  # Whether the members must be spread evenly over the nodes: required or preferred. If empty, as server.antiAffinity.
   antiAffinity: ""
   # IPv4 and IPv6. Nodes whose kernel has no IPv6 need 0.0.0.0:18080.
   adminAddr: "[::]:18080"
@@ -143,9 +141,8 @@ server:
   persistence: snapshots
   # More lines for the servers' configuration. They override the three values above.
   config: ""
-  # `allowDowntime: true` lets an upgrade restart a server that its group cannot do without, as with `replicas: 0`.
-  # Requests fail meanwhile. Without that value, too few `replicas` are allowed only if `compatibility` is 0.4.
-
+  # Lets an upgrade restart a server that its group cannot do without, as with `replicas: 0`. Requests fail meanwhile.
+  allowDowntime: false
   # Lets an upgrade leave less memory than the keys need, if the servers evict.
   allowEviction: false
   # Whether the servers of a group must be on different nodes: required or preferred.

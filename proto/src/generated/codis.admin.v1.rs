@@ -98,10 +98,9 @@ pub struct Status {
     /// failure.
     #[prost(uint32, tag = "12")]
     pub severe_warnings: u32,
-    /// Not set by leaders before cluster version 3.
     #[prost(message, optional, tag = "13")]
     pub upgrade: ::core::option::Option<Upgrade>,
-    /// The warnings, with their codes. Those with `part_of` only repeat a part of another one.
+    /// The warnings, with their codes.
     #[prost(message, repeated, tag = "14")]
     pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
     /// Not set if no backup of the data was ever ordered or scheduled.
@@ -112,22 +111,19 @@ pub struct Status {
     /// Whether only operators replace a master that is down.
     #[prost(bool, tag = "17")]
     pub manual_failover: bool,
-    /// Not set by leaders before release 0.5.
     #[prost(message, optional, tag = "18")]
     pub losses: ::core::option::Option<Losses>,
-    /// Not set by leaders before release 0.5.
     #[prost(message, optional, tag = "19")]
     pub risks: ::core::option::Option<Risks>,
-    /// Not set before slots are assigned, and by leaders before release 0.5.
+    /// Not set before slots are assigned.
     #[prost(message, optional, tag = "20")]
     pub survival: ::core::option::Option<Survival>,
     /// Not set unless the product is a standby, or has one.
     #[prost(message, optional, tag = "21")]
     pub standby: ::core::option::Option<StandbyStatus>,
-    /// Not set by leaders before release 0.6.
     #[prost(message, optional, tag = "22")]
     pub operations: ::core::option::Option<Operations>,
-    /// The time on which most machines agree. Not set if they do not, and before release 0.6.
+    /// The time on which most machines agree. Not set if they do not.
     #[prost(uint64, optional, tag = "23")]
     pub agreed_unix_ms: ::core::option::Option<u64>,
     /// The addresses of the members, proxies and servers that `ClockOff` is about.
@@ -483,7 +479,7 @@ pub struct Declaration {
     /// All placement rules, in their order. Not set if the rules stay.
     #[prost(message, optional, tag = "7")]
     pub placement: ::core::option::Option<super::super::meta::v1::goal::Rules>,
-    /// All users. Not set if the users stay. Leaders before release 0.5 ignore it.
+    /// All users. Not set if the users stay.
     #[prost(message, optional, tag = "8")]
     pub users: ::core::option::Option<DeclaredUsers>,
 }
@@ -555,13 +551,12 @@ pub struct PlanShapeRequest {
     /// The servers whose data may be deleted.
     #[prost(string, repeated, tag = "3")]
     pub wipe: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The highest cluster version whose fields of a goal the caller sends back with the change; 0
-    /// counts as 4. The plan needs no later ones.
+    /// The highest cluster version of the caller. Only a leader of release 0.6 reads it.
     #[prost(uint32, tag = "4")]
     pub caller_version: u32,
     /// Leave nothing of earlier declarations behind. The settings that these have changed with
     /// `prune`, and that this one omits, get their former values. Replicas that leave the product are
-    /// emptied. Since cluster version 5.
+    /// emptied.
     #[prost(bool, tag = "5")]
     pub prune: bool,
     /// Only list the steps. No key is sampled, no setting is tried, and the plan has no `change`.
@@ -813,10 +808,10 @@ pub struct Upgrade {
     /// The proxies that run an older release or are not connected, by token.
     #[prost(string, repeated, tag = "4")]
     pub proxies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The release whose defaults and meanings apply, such as "0.4": the setting `compatibility`.
-    /// Empty from a leader before release 0.6.
-    #[prost(string, tag = "5")]
-    pub compatibility: ::prost::alloc::string::String,
+    /// The groups whose `write_acks` is met only by replicas outside the group. The version rises when
+    /// their own replicas are back.
+    #[prost(uint32, repeated, tag = "6")]
+    pub groups: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
@@ -897,6 +892,10 @@ pub struct Group {
     pub promotion: ::core::option::Option<super::super::meta::v1::Promotion>,
     #[prost(string, tag = "5")]
     pub promotion_failure: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "10")]
+    pub promotion_failure_code: ::core::option::Option<
+        super::super::problem::v1::Phrase,
+    >,
     /// The time of that failure, by the clock of the leader at that time.
     #[prost(uint64, tag = "7")]
     pub promotion_failure_unix_ms: u64,
@@ -922,6 +921,8 @@ pub struct Server {
     pub sync: ::core::option::Option<super::super::meta::v1::Sync>,
     #[prost(string, tag = "5")]
     pub sync_failure: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "12")]
+    pub sync_failure_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     /// What the server last reported to the leader.
     #[prost(message, optional, tag = "6")]
     pub facts: ::core::option::Option<ServerFacts>,
@@ -950,6 +951,8 @@ pub struct ServerFacts {
     /// Why the server did not answer. In this case, the fields below have the last known values.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "19")]
+    pub error_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     #[prost(string, tag = "3")]
     pub version: ::prost::alloc::string::String,
     /// master or slave, as in INFO.
@@ -1324,7 +1327,6 @@ pub struct MovesChecked {
     /// The entries of `room` and `no_room`, with their codes.
     #[prost(message, repeated, tag = "6")]
     pub capacity: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
-    /// Not set by leaders before release 0.5.
     #[prost(message, optional, tag = "7")]
     pub memory: ::core::option::Option<MemoryPlan>,
 }
@@ -1409,7 +1411,7 @@ pub struct Moves {
     pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
 }
 /// Old copies that are still needed: the servers of the source must keep running.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnsafeMove {
     #[prost(uint32, tag = "1")]
     pub from: u32,
@@ -1422,11 +1424,13 @@ pub struct UnsafeMove {
     /// What is missing, and what to do.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub reason_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     /// The target may have lost keys, or has no servers. Waiting does not help.
     #[prost(bool, tag = "5")]
     pub lost: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Move {
     #[prost(uint32, tag = "1")]
     pub slot: u32,
@@ -1446,6 +1450,8 @@ pub struct MoveSource {
     /// moving a big key, or paused.
     #[prost(string, tag = "3")]
     pub doing: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "14")]
+    pub doing_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     /// Keys and bytes of the slots that are moving, and how many of them have been moved. Both totals
     /// are estimates. A key that is written to meanwhile counts once for each copy.
     #[prost(uint64, tag = "4")]
@@ -1470,6 +1476,8 @@ pub struct MoveSource {
     /// Why the migrator cannot continue; empty if it can.
     #[prost(string, tag = "12")]
     pub trouble: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "15")]
+    pub trouble_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     #[prost(message, optional, tag = "13")]
     pub problem: ::core::option::Option<super::super::problem::v1::Problem>,
 }
@@ -1648,8 +1656,7 @@ pub struct FoundProxies {
     pub product: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub proxies: ::prost::alloc::vec::Vec<FoundProxy>,
-    /// False at a standby, at a primary that was replaced, and during a switchover. Not set before
-    /// release 0.6.
+    /// False at a standby, at a primary that was replaced, and during a switchover.
     #[prost(bool, optional, tag = "3")]
     pub takes_writes: ::core::option::Option<bool>,
 }
@@ -1784,7 +1791,7 @@ pub struct Setting {
     /// All valid values, if they are a few words.
     #[prost(string, repeated, tag = "7")]
     pub choices: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// It is accepted only for the sake of older scripts.
+    /// It is a setting of Codis 3.2 that has no meaning here.
     #[prost(bool, tag = "8")]
     pub has_no_effect: bool,
 }
@@ -1811,60 +1818,6 @@ pub struct SetServerSettingsRequest {
     >,
     #[prost(string, repeated, tag = "3")]
     pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CreateGroupRequest {
-    #[prost(message, optional, tag = "1")]
-    pub call: ::core::option::Option<Call>,
-    #[prost(uint32, tag = "2")]
-    pub gid: u32,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RemoveGroupRequest {
-    #[prost(message, optional, tag = "1")]
-    pub call: ::core::option::Option<Call>,
-    #[prost(uint32, tag = "2")]
-    pub gid: u32,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RemoveServerRequest {
-    #[prost(message, optional, tag = "1")]
-    pub call: ::core::option::Option<Call>,
-    #[prost(uint32, tag = "2")]
-    pub gid: u32,
-    #[prost(string, tag = "3")]
-    pub addr: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SetReplicaReadsRequest {
-    #[prost(message, optional, tag = "1")]
-    pub call: ::core::option::Option<Call>,
-    #[prost(uint32, tag = "2")]
-    pub gid: u32,
-    #[prost(string, tag = "3")]
-    pub addr: ::prost::alloc::string::String,
-    #[prost(bool, tag = "4")]
-    pub enabled: bool,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct OfflineSlotsRequest {
-    #[prost(message, optional, tag = "1")]
-    pub call: ::core::option::Option<Call>,
-    /// First and last slot, both included.
-    #[prost(uint32, tag = "2")]
-    pub beg: u32,
-    #[prost(uint32, tag = "3")]
-    pub end: u32,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CancelSlotsRequest {
-    #[prost(message, optional, tag = "1")]
-    pub call: ::core::option::Option<Call>,
-    /// First and last slot, both included.
-    #[prost(uint32, tag = "2")]
-    pub beg: u32,
-    #[prost(uint32, tag = "3")]
-    pub end: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetStandbyRequest {}
@@ -2139,7 +2092,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "ListOperations"));
             self.inner.unary(req, path, codec).await
         }
-        /// The slow logs of the servers and the proxies, as one. Since release 0.6.
+        /// The slow logs of the servers and the proxies, as one.
         pub async fn get_slow_log(
             &mut self,
             request: impl tonic::IntoRequest<super::GetSlowLogRequest>,
@@ -2161,7 +2114,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "GetSlowLog"));
             self.inner.unary(req, path, codec).await
         }
-        /// The memory that keys use, by database and pattern. It takes seconds. Since release 0.6.
+        /// The memory that keys use, by database and pattern. It takes seconds.
         pub async fn estimate_memory(
             &mut self,
             request: impl tonic::IntoRequest<super::EstimateMemoryRequest>,
@@ -2183,7 +2136,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "EstimateMemory"));
             self.inner.unary(req, path, codec).await
         }
-        /// What the member that is asked can tell without a leader. Since release 0.6.
+        /// What the member that is asked can tell without a leader.
         pub async fn get_local_view(
             &mut self,
             request: impl tonic::IntoRequest<super::GetLocalViewRequest>,
@@ -2748,7 +2701,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "EditPlacement"));
             self.inner.unary(req, path, codec).await
         }
-        /// Like CheckMoves, for the keys that a change of the rules would move. Since release 0.5.
+        /// Like CheckMoves, for the keys that a change of the rules would move.
         pub async fn check_placement(
             &mut self,
             request: impl tonic::IntoRequest<super::EditPlacementRequest>,
@@ -3258,7 +3211,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "ListBackups"));
             self.inner.unary(req, path, codec).await
         }
-        /// The users with their rules, limits and usage, but without passwords. Since release 0.5.
+        /// The users with their rules, limits and usage, but without passwords.
         pub async fn list_users(
             &mut self,
             request: impl tonic::IntoRequest<super::ListUsersRequest>,
@@ -3281,7 +3234,7 @@ pub mod admin_client {
             self.inner.unary(req, path, codec).await
         }
         /// Creates, changes, limits or removes users on all proxies. `wait_ms` also waits for proxies that
-        /// are not connected, and `proxies_waiting` names them too. Since release 0.5.
+        /// are not connected, and `proxies_waiting` names them too.
         pub async fn change_users(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeUsersRequest>,
@@ -3303,7 +3256,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "ChangeUsers"));
             self.inner.unary(req, path, codec).await
         }
-        /// The product's role in a pair of a primary and its standby, and the lag. Since release 0.5.
+        /// The product's role in a pair of a primary and its standby, and the lag.
         pub async fn get_standby(
             &mut self,
             request: impl tonic::IntoRequest<super::GetStandbyRequest>,
@@ -3326,7 +3279,7 @@ pub mod admin_client {
             self.inner.unary(req, path, codec).await
         }
         /// Follows a primary, promotes a standby, switches over, or forgets a standby. A promotion goes on
-        /// after the reply. Since release 0.5.
+        /// after the reply.
         pub async fn change_standby(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeStandbyRequest>,
@@ -3435,138 +3388,6 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("codis.admin.v1.Admin", "SetServerSettings"));
             self.inner.unary(req, path, codec).await
         }
-        /// The same as Change with `group_create`.
-        pub async fn create_group(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/codis.admin.v1.Admin/CreateGroup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("codis.admin.v1.Admin", "CreateGroup"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// The same as Change with `group_remove`.
-        pub async fn remove_group(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/codis.admin.v1.Admin/RemoveGroup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("codis.admin.v1.Admin", "RemoveGroup"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// The same as Change with `server_remove`.
-        pub async fn remove_server(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveServerRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/codis.admin.v1.Admin/RemoveServer",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("codis.admin.v1.Admin", "RemoveServer"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// The same as Change with `server_set_replica_reads`.
-        pub async fn set_replica_reads(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SetReplicaReadsRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/codis.admin.v1.Admin/SetReplicaReads",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("codis.admin.v1.Admin", "SetReplicaReads"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// The same as Change with `slots_offline`.
-        pub async fn offline_slots(
-            &mut self,
-            request: impl tonic::IntoRequest<super::OfflineSlotsRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/codis.admin.v1.Admin/OfflineSlots",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("codis.admin.v1.Admin", "OfflineSlots"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// The same as Change with `slot_action_cancel`.
-        pub async fn cancel_slots(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CancelSlotsRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/codis.admin.v1.Admin/CancelSlots",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("codis.admin.v1.Admin", "CancelSlots"));
-            self.inner.unary(req, path, codec).await
-        }
     }
 }
 /// Generated server implementations.
@@ -3611,17 +3432,17 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ListOperationsRequest>,
         ) -> std::result::Result<tonic::Response<super::Operations>, tonic::Status>;
-        /// The slow logs of the servers and the proxies, as one. Since release 0.6.
+        /// The slow logs of the servers and the proxies, as one.
         async fn get_slow_log(
             &self,
             request: tonic::Request<super::GetSlowLogRequest>,
         ) -> std::result::Result<tonic::Response<super::SlowLog>, tonic::Status>;
-        /// The memory that keys use, by database and pattern. It takes seconds. Since release 0.6.
+        /// The memory that keys use, by database and pattern. It takes seconds.
         async fn estimate_memory(
             &self,
             request: tonic::Request<super::EstimateMemoryRequest>,
         ) -> std::result::Result<tonic::Response<super::MemoryEstimate>, tonic::Status>;
-        /// What the member that is asked can tell without a leader. Since release 0.6.
+        /// What the member that is asked can tell without a leader.
         async fn get_local_view(
             &self,
             request: tonic::Request<super::GetLocalViewRequest>,
@@ -3764,7 +3585,7 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::EditPlacementRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
-        /// Like CheckMoves, for the keys that a change of the rules would move. Since release 0.5.
+        /// Like CheckMoves, for the keys that a change of the rules would move.
         async fn check_placement(
             &self,
             request: tonic::Request<super::EditPlacementRequest>,
@@ -3886,24 +3707,24 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ListBackupsRequest>,
         ) -> std::result::Result<tonic::Response<super::BackupList>, tonic::Status>;
-        /// The users with their rules, limits and usage, but without passwords. Since release 0.5.
+        /// The users with their rules, limits and usage, but without passwords.
         async fn list_users(
             &self,
             request: tonic::Request<super::ListUsersRequest>,
         ) -> std::result::Result<tonic::Response<super::Users>, tonic::Status>;
         /// Creates, changes, limits or removes users on all proxies. `wait_ms` also waits for proxies that
-        /// are not connected, and `proxies_waiting` names them too. Since release 0.5.
+        /// are not connected, and `proxies_waiting` names them too.
         async fn change_users(
             &self,
             request: tonic::Request<super::ChangeUsersRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
-        /// The product's role in a pair of a primary and its standby, and the lag. Since release 0.5.
+        /// The product's role in a pair of a primary and its standby, and the lag.
         async fn get_standby(
             &self,
             request: tonic::Request<super::GetStandbyRequest>,
         ) -> std::result::Result<tonic::Response<super::StandbyStatus>, tonic::Status>;
         /// Follows a primary, promotes a standby, switches over, or forgets a standby. A promotion goes on
-        /// after the reply. Since release 0.5.
+        /// after the reply.
         async fn change_standby(
             &self,
             request: tonic::Request<super::ChangeStandbyRequest>,
@@ -3926,36 +3747,6 @@ pub mod admin_server {
         async fn set_server_settings(
             &self,
             request: tonic::Request<super::SetServerSettingsRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
-        /// The same as Change with `group_create`.
-        async fn create_group(
-            &self,
-            request: tonic::Request<super::CreateGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
-        /// The same as Change with `group_remove`.
-        async fn remove_group(
-            &self,
-            request: tonic::Request<super::RemoveGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
-        /// The same as Change with `server_remove`.
-        async fn remove_server(
-            &self,
-            request: tonic::Request<super::RemoveServerRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
-        /// The same as Change with `server_set_replica_reads`.
-        async fn set_replica_reads(
-            &self,
-            request: tonic::Request<super::SetReplicaReadsRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
-        /// The same as Change with `slots_offline`.
-        async fn offline_slots(
-            &self,
-            request: tonic::Request<super::OfflineSlotsRequest>,
-        ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
-        /// The same as Change with `slot_action_cancel`.
-        async fn cancel_slots(
-            &self,
-            request: tonic::Request<super::CancelSlotsRequest>,
         ) -> std::result::Result<tonic::Response<super::Changed>, tonic::Status>;
     }
     #[derive(Debug)]
@@ -6746,270 +6537,6 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetServerSettingsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/codis.admin.v1.Admin/CreateGroup" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateGroupSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::CreateGroupRequest>
-                    for CreateGroupSvc<T> {
-                        type Response = super::Changed;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateGroupRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Admin>::create_group(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/codis.admin.v1.Admin/RemoveGroup" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveGroupSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::RemoveGroupRequest>
-                    for RemoveGroupSvc<T> {
-                        type Response = super::Changed;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveGroupRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Admin>::remove_group(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/codis.admin.v1.Admin/RemoveServer" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveServerSvc<T: Admin>(pub Arc<T>);
-                    impl<
-                        T: Admin,
-                    > tonic::server::UnaryService<super::RemoveServerRequest>
-                    for RemoveServerSvc<T> {
-                        type Response = super::Changed;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveServerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Admin>::remove_server(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveServerSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/codis.admin.v1.Admin/SetReplicaReads" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetReplicaReadsSvc<T: Admin>(pub Arc<T>);
-                    impl<
-                        T: Admin,
-                    > tonic::server::UnaryService<super::SetReplicaReadsRequest>
-                    for SetReplicaReadsSvc<T> {
-                        type Response = super::Changed;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetReplicaReadsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Admin>::set_replica_reads(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetReplicaReadsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/codis.admin.v1.Admin/OfflineSlots" => {
-                    #[allow(non_camel_case_types)]
-                    struct OfflineSlotsSvc<T: Admin>(pub Arc<T>);
-                    impl<
-                        T: Admin,
-                    > tonic::server::UnaryService<super::OfflineSlotsRequest>
-                    for OfflineSlotsSvc<T> {
-                        type Response = super::Changed;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::OfflineSlotsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Admin>::offline_slots(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = OfflineSlotsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/codis.admin.v1.Admin/CancelSlots" => {
-                    #[allow(non_camel_case_types)]
-                    struct CancelSlotsSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::CancelSlotsRequest>
-                    for CancelSlotsSvc<T> {
-                        type Response = super::Changed;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CancelSlotsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Admin>::cancel_slots(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CancelSlotsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -101,7 +101,7 @@ pub struct ProxyMessage {
     /// Only with `register`: its newest topology, which may be newer than a restored backup.
     #[prost(message, optional, tag = "8")]
     pub last_topology: ::core::option::Option<super::super::meta::v1::Topology>,
-    #[prost(oneof = "proxy_message::Body", tags = "1, 2, 3, 4, 5, 6, 9, 10, 11")]
+    #[prost(oneof = "proxy_message::Body", tags = "1, 2, 3, 4, 6, 9, 10, 11")]
     pub body: ::core::option::Option<proxy_message::Body>,
 }
 /// Nested message and enum types in `ProxyMessage`.
@@ -116,8 +116,6 @@ pub mod proxy_message {
         Stats(super::Stats),
         #[prost(message, tag = "4")]
         Stopping(super::Stopping),
-        #[prost(message, tag = "5")]
-        Wanted(super::Wanted),
         #[prost(message, tag = "6")]
         Done(super::Done),
         #[prost(message, tag = "9")]
@@ -128,23 +126,8 @@ pub mod proxy_message {
         Demand(super::Demand),
     }
 }
-/// From proxies of cluster version 1: large keys of migrating slots that clients wait for. It is a
-/// hint, which later members ignore.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Wanted {
-    #[prost(message, repeated, tag = "1")]
-    pub keys: ::prost::alloc::vec::Vec<Key>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Key {
-    #[prost(uint32, tag = "1")]
-    pub database: u32,
-    #[prost(bytes = "vec", tag = "2")]
-    pub name: ::prost::alloc::vec::Vec<u8>,
-}
 /// Lua scripts that clients may call by their digests. A proxy sends those that it has learned, and
-/// the leader passes them on to all proxies. Both begin a stream with all that they know. Sent only
-/// from cluster version 4 on.
+/// the leader passes them on to all proxies. Both begin a stream with all that they know.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Scripts {
     #[prost(message, repeated, tag = "1")]
@@ -271,7 +254,7 @@ pub struct Stats {
     /// The masters that have refused a new connection in the last seconds.
     #[prost(message, repeated, tag = "38")]
     pub refused_connections: ::prost::alloc::vec::Vec<RefusedConnection>,
-    /// The proxy checks the cursors of release 0.5.
+    /// Always true. A leader of release 0.6 would otherwise change the cursors of its proxies.
     #[prost(bool, tag = "39")]
     pub knows_short_cursors: bool,
     /// The servers whose host names it has been unable to resolve for seconds, at most 64, each with
@@ -302,10 +285,9 @@ pub struct Stats {
     /// Those that it uses for new connections.
     #[prost(message, repeated, tag = "46")]
     pub certificates: ::prost::alloc::vec::Vec<Certificate>,
-    /// The time of its machine's clock. 0 before release 0.6.
+    /// The time of its machine's clock.
     #[prost(uint64, tag = "47")]
     pub clock_unix_ms: u64,
-    /// Not set before release 0.6.
     #[prost(message, optional, tag = "48")]
     pub server_rates: ::core::option::Option<ServerRates>,
 }
@@ -483,11 +465,7 @@ pub struct Peers {
     pub number: u64,
     #[prost(message, repeated, tag = "2")]
     pub peers: ::prost::alloc::vec::Vec<Peer>,
-    /// A proxy runs that lacks `Stats.knows_short_cursors`. The others issue cursors that it can
-    /// check.
-    #[prost(bool, tag = "3")]
-    pub needs_long_cursors: bool,
-    /// The leader sets `needs_long_cursors`. Without this, any proxy may be an older one.
+    /// Always true. Proxies of release 0.6 would otherwise change their cursors.
     #[prost(bool, tag = "4")]
     pub knows_short_cursors: bool,
     /// The CRC-32 of the run id of each replica that serves reads. A proxy may get a cursor of one to
@@ -509,10 +487,6 @@ pub struct Peers {
     /// from the leader asks there for the current list.
     #[prost(string, repeated, tag = "8")]
     pub admin_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The first node of the cluster port answers for the whole product: see the setting
-    /// `compatibility`. `needs_long_cursors` implies this.
-    #[prost(bool, tag = "9")]
-    pub first_node_answers: bool,
 }
 /// A key with many requests, estimated from samples of the last minute.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -534,7 +508,7 @@ pub struct HotKey {
     /// If it is written often: the clients that write it most, at most 3, the most frequent first.
     #[prost(message, repeated, tag = "6")]
     pub writers: ::prost::alloc::vec::Vec<KeyWriter>,
-    /// `ops_per_s` is off by at most this much, 19 times out of 20. Not set before release 0.6.
+    /// `ops_per_s` is off by at most this much, 19 times out of 20.
     #[prost(uint64, optional, tag = "7")]
     pub ops_per_s_error: ::core::option::Option<u64>,
 }
@@ -610,7 +584,6 @@ pub struct SlowRequest {
     /// first key is hot.
     #[prost(string, tag = "6")]
     pub server: ::prost::alloc::string::String,
-    /// Empty before release 0.6.
     #[prost(string, tag = "7")]
     pub user: ::prost::alloc::string::String,
     /// How many more requests of its kind have waited for the same stall, and have no entry.
@@ -665,7 +638,7 @@ pub struct Silence {
     /// script. So the silence may have a harmless reason.
     #[prost(bool, tag = "3")]
     pub busy: bool,
-    /// How long the master has sent nothing at all; at least `ms`. 0 from proxies before 0.5.
+    /// How long the master has sent nothing at all; at least `ms`.
     #[prost(uint64, tag = "4")]
     pub unheard_ms: u64,
     /// The age of the oldest request in flight that may take long; 0 if there is none. It explains the
@@ -692,7 +665,7 @@ pub struct Done {
     /// Why the order failed; empty if it succeeded.
     #[prost(string, tag = "3")]
     pub error: ::prost::alloc::string::String,
-    /// The notes, with their codes. Proxies of release 0.2 leave it empty.
+    /// The notes, with their codes.
     #[prost(message, repeated, tag = "4")]
     pub problems: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
     /// The answer to `read_acl_log`.
@@ -735,8 +708,7 @@ pub mod member_message {
         Shares(super::Shares),
     }
 }
-/// An operator's order to this proxy. Sent only to proxies with version 2 of this protocol or later,
-/// which reply with Done.
+/// An operator's order to this proxy, which replies with Done.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Order {
     /// Identifies the order within the stream.
@@ -761,13 +733,11 @@ pub mod order {
         /// Let them continue. The order fails unless they were held without a break.
         #[prost(message, tag = "5")]
         ReleaseWrites(super::ReleaseWrites),
-        /// Since release 0.5.
         #[prost(message, tag = "6")]
         ReadAclLog(super::ReadAclLog),
-        /// Return the code of this function library with checks of its keys. Since release 0.6.
+        /// Return the code of this function library with checks of its keys.
         #[prost(bytes, tag = "7")]
         AddChecks(::prost::alloc::vec::Vec<u8>),
-        /// Since release 0.6.
         #[prost(message, tag = "8")]
         KillClients(super::KillClients),
     }
@@ -1098,7 +1068,7 @@ pub mod link_client {
             self.inner.unary(req, path, codec).await
         }
         /// A client's CLIENT KILL USER. The leader orders all other proxies, and fails with ABORTED unless
-        /// all that may serve clients have answered. Since release 0.6.
+        /// all that may serve clients have answered.
         pub async fn client_kill(
             &mut self,
             request: impl tonic::IntoRequest<super::KillClients>,
@@ -1172,7 +1142,7 @@ pub mod link_server {
             request: tonic::Request<super::ReadAclLog>,
         ) -> std::result::Result<tonic::Response<super::AclLogReply>, tonic::Status>;
         /// A client's CLIENT KILL USER. The leader orders all other proxies, and fails with ABORTED unless
-        /// all that may serve clients have answered. Since release 0.6.
+        /// all that may serve clients have answered.
         async fn client_kill(
             &self,
             request: tonic::Request<super::KillClients>,

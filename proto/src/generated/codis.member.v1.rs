@@ -34,13 +34,13 @@ pub struct HelloReply {
     /// last knew.
     #[prost(bool, tag = "8")]
     pub fresh: bool,
-    /// The highest cluster version that this member supports; 0 before version 3.
+    /// The highest cluster version that this member supports.
     #[prost(uint32, tag = "9")]
     pub version_max: u32,
-    /// Those that it uses for new connections. Since release 0.6.
+    /// Those that it uses for new connections.
     #[prost(message, repeated, tag = "10")]
     pub certificates: ::prost::alloc::vec::Vec<super::super::link::v1::Certificate>,
-    /// The time of its machine's clock. 0 before release 0.6.
+    /// The time of its machine's clock.
     #[prost(uint64, tag = "11")]
     pub clock_unix_ms: u64,
 }

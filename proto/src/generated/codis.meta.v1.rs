@@ -681,7 +681,7 @@ pub struct KeyCounts {
     #[prost(uint64, tag = "2")]
     pub after: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Spare {
     #[prost(string, tag = "1")]
     pub datacenter: ::prost::alloc::string::String,
@@ -701,7 +701,7 @@ pub struct Spare {
 }
 /// Nested message and enum types in `Spare`.
 pub mod spare {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Former {
         /// 0 if its group has been removed since.
         #[prost(uint32, tag = "1")]
@@ -970,6 +970,8 @@ pub struct PlacementChange {
     /// Why the last attempt failed; empty if none did.
     #[prost(string, tag = "2")]
     pub failure: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "9")]
+    pub failure_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     /// See ScriptKeysRefuse. Since cluster version 6.
     #[prost(bool, tag = "6")]
     pub refuses_script_keys: bool,
@@ -1008,7 +1010,7 @@ pub struct MemberRecord {
     #[prost(string, tag = "4")]
     pub machine: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Slot {
     /// The group that has the slot's keys; 0 if the slot is offline.
     #[prost(uint32, tag = "1")]
@@ -1028,6 +1030,8 @@ pub struct Slot {
     /// move, and by a cancellation.
     #[prost(string, tag = "5")]
     pub given_up: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "7")]
+    pub given_up_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     /// The server that received the slot's keys last, while leftovers remain. Since cluster version 3.
     #[prost(message, optional, tag = "6")]
     pub receipt: ::core::option::Option<Receipt>,
@@ -1057,7 +1061,7 @@ pub struct Barrier {
     #[prost(uint64, tag = "2")]
     pub deadline_unix_ms: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SlotAction {
     /// The group that the slot moves to.
     #[prost(uint32, tag = "1")]
@@ -1068,6 +1072,8 @@ pub struct SlotAction {
     /// Why the last attempt failed; empty if none did.
     #[prost(string, tag = "3")]
     pub failure: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "11")]
+    pub failure_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     /// See ScriptKeysRefuse. Since cluster version 6.
     #[prost(bool, tag = "8")]
     pub refuses_script_keys: bool,
@@ -1120,6 +1126,10 @@ pub struct Group {
     /// Why the last promotion was aborted; empty if it was not.
     #[prost(string, tag = "4")]
     pub promotion_failure: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "17")]
+    pub promotion_failure_code: ::core::option::Option<
+        super::super::problem::v1::Phrase,
+    >,
     /// Every process that uses the group's master as a master has applied this epoch or a later one,
     /// even if it is not in the list of proxies.
     #[prost(uint64, tag = "5")]
@@ -1214,7 +1224,7 @@ pub struct PastLoss {
     #[prost(uint64, tag = "4")]
     pub hour: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Server {
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
@@ -1228,6 +1238,8 @@ pub struct Server {
     /// Why the last sync failed; empty if it did not. A server with a failed sync serves no reads.
     #[prost(string, tag = "5")]
     pub sync_failure: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "22")]
+    pub sync_failure_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     /// The run id that the server last reported to a leader. Two addresses with the same run id are
     /// one server. Empty before the first report.
     #[prost(string, tag = "6")]
@@ -1292,7 +1304,7 @@ pub struct Server {
 }
 /// A master that was replaced while it did not answer. When it answers again, it is fenced and then
 /// synced.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Deposed {
     /// The epoch of the failover.
     #[prost(uint64, tag = "1")]
@@ -1304,6 +1316,8 @@ pub struct Deposed {
     /// Why the master was replaced, and when, by the clock of the leader at that time.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "10")]
+    pub reason_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     #[prost(uint64, tag = "4")]
     pub unix_ms: u64,
     /// It has no writes of its own, and can still be promoted: it may have stopped following for a
@@ -1361,9 +1375,13 @@ pub struct Promotion {
 pub mod promotion {
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Failover {
-        /// The reason, as a sentence for operators.
+        /// Why the master is replaced.
         #[prost(string, tag = "1")]
         pub reason: ::prost::alloc::string::String,
+        #[prost(message, optional, tag = "15")]
+        pub reason_code: ::core::option::Option<
+            super::super::super::problem::v1::Phrase,
+        >,
         /// As in Deposed.
         #[prost(uint64, tag = "2")]
         pub tick: u64,
@@ -1561,7 +1579,7 @@ pub struct Topology {
     /// pattern "\*\*" here, which older proxies refuse.
     #[prost(message, repeated, tag = "6")]
     pub placement: ::prost::alloc::vec::Vec<PlacementRule>,
-    /// Set from cluster version 4 on, if there are groups.
+    /// Set if there are groups.
     #[prost(message, optional, tag = "7")]
     pub rules: ::core::option::Option<ProxyRules>,
     /// As in State. Operators' calls leave them out.
@@ -1586,16 +1604,15 @@ pub struct ProxyRules {
     /// A proxy that stops sends MOVING to clients that have asked for it.
     #[prost(bool, tag = "3")]
     pub maint_notifications: bool,
-    /// `script_keys` applies to functions too, because all proxies can hide the checks in libraries.
+    /// Set under cluster versions 5 and 6, for their proxies.
     #[prost(bool, tag = "4")]
     pub checks_functions: bool,
     #[prost(enumeration = "Access", tag = "5")]
     pub access: i32,
-    /// The setting `compatibility`, as the cluster version of its release. Set from cluster version 6
-    /// on.
+    /// Set under cluster version 6, for its proxies.
     #[prost(uint32, tag = "6")]
     pub compatibility: u32,
-    /// A move collects misplaced keys, so no script may write any, whatever the compatibility.
+    /// A move collects misplaced keys, so no script may write any.
     #[prost(bool, tag = "7")]
     pub collects_misplaced: bool,
 }
@@ -2231,6 +2248,11 @@ pub struct ServersSeen {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    #[prost(btree_map = "string, message", tag = "13")]
+    pub kept_code: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        super::super::problem::v1::Phrase,
+    >,
     /// The run ids in which the servers of `in_step` were observed. What was observed in another run
     /// is ignored.
     #[prost(btree_map = "string, string", tag = "5")]
@@ -2607,6 +2629,8 @@ pub struct SlotActionAdvance {
     pub phase_epoch: u64,
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "7")]
+    pub reason_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     /// The expected target of each slot, in the order of the slots. The step is refused if a move has
     /// been replaced by another one in the meantime. If empty, any target is accepted.
     #[prost(uint32, repeated, tag = "5")]
@@ -2636,6 +2660,8 @@ pub struct PlacementAdvance {
     pub phase_epoch: u64,
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub reason_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     /// The rules that the change leads to. Refused if they are others now.
     #[prost(message, repeated, tag = "4")]
     pub rules: ::prost::alloc::vec::Vec<PlacementRule>,
@@ -2670,6 +2696,8 @@ pub struct GroupFailover {
     /// As in Promotion.Failover.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "18")]
+    pub reason_code: ::core::option::Option<super::super::problem::v1::Phrase>,
     #[prost(uint64, tag = "4")]
     pub tick: u64,
     #[prost(bool, tag = "5")]
@@ -2716,7 +2744,7 @@ pub struct GroupPromoteAdvance {
     #[prost(bool, tag = "7")]
     pub holds_clients: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupPromoteAbort {
     #[prost(uint32, tag = "1")]
     pub group: u32,
@@ -2724,6 +2752,8 @@ pub struct GroupPromoteAbort {
     pub epoch: u64,
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub reason_code: ::core::option::Option<super::super::problem::v1::Phrase>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupPromoteFinish {
@@ -2736,6 +2766,11 @@ pub struct GroupPromoteFinish {
     pub not_following: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
+    >,
+    #[prost(btree_map = "string, message", tag = "5")]
+    pub not_following_code: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        super::super::problem::v1::Phrase,
     >,
     /// Servers that did not answer, and must follow as soon as they can.
     #[prost(string, repeated, tag = "4")]
@@ -2758,7 +2793,7 @@ pub struct GroupSyncAdvance {
     #[prost(uint64, tag = "2")]
     pub order: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupSyncFinish {
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
@@ -2767,6 +2802,8 @@ pub struct GroupSyncFinish {
     /// Why the sync failed. Empty if the server now follows its master.
     #[prost(string, tag = "3")]
     pub failure: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub failure_code: ::core::option::Option<super::super::problem::v1::Phrase>,
 }
 /// A step of `State.pairing`. Since cluster version 5.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2800,7 +2837,7 @@ pub mod pairing_change {
             ::prost::alloc::string::String,
             ::prost::alloc::string::String,
         >,
-        /// The primary's setting of this name, which the standby takes. Since cluster version 6.
+        /// Only in logs of cluster version 6: the primary's setting of this name.
         #[prost(string, tag = "5")]
         pub compatibility: ::prost::alloc::string::String,
     }

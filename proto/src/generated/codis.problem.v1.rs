@@ -34,11 +34,7 @@ pub struct Problem {
     /// The findings that this problem sums up.
     #[prost(message, repeated, tag = "11")]
     pub causes: ::prost::alloc::vec::Vec<Problem>,
-    /// In a status: the code of another listed problem that says the same, by summing this one up or
-    /// by being more specific. Leave such problems out of what people see.
-    #[prost(string, tag = "12")]
-    pub part_of: ::prost::alloc::string::String,
-    /// Those of `arguments` that are reasons, with their codes. Since release 0.6.
+    /// Those of `arguments` that are reasons, with their codes.
     #[prost(btree_map = "string, message", tag = "13")]
     pub reasons: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -63,7 +59,9 @@ pub struct Subject {
     #[prost(string, tag = "5")]
     pub proxy: ::prost::alloc::string::String,
 }
-/// A text that is no problem, such as an entry of the history, in a form that can be translated.
+/// A text that is no problem, such as a reason or an entry of the history, in a form that can be
+/// translated.
+#[derive(Eq, Hash, PartialOrd, Ord)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Phrase {
     #[prost(string, tag = "1")]

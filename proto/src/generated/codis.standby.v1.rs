@@ -24,13 +24,10 @@ pub struct Site {
     /// Only in `Join`: what each of its servers can load.
     #[prost(message, repeated, tag = "8")]
     pub servers: ::prost::alloc::vec::Vec<Capacity>,
-    /// Its setting `compatibility`; empty from release 0.5.
-    #[prost(string, tag = "9")]
-    pub compatibility: ::prost::alloc::string::String,
     /// Its `Pairing.id`. In `Join`, the one that it asks for.
     #[prost(uint64, tag = "10")]
     pub pairing_id: u64,
-    /// As in State. Not set before cluster version 6.
+    /// As in State. A site without it is too old, and is refused.
     #[prost(uint64, optional, tag = "11")]
     pub pairing_id_last: ::core::option::Option<u64>,
 }
@@ -63,14 +60,13 @@ pub mod demand {
         /// The first one that the master can continue counts. Without any, a snapshot is sent.
         #[prost(message, repeated, tag = "3")]
         pub starts: ::prost::alloc::vec::Vec<Start>,
-        /// Its newest moment, without the other groups. Not set before the first copy is complete, and
-        /// by release 0.5.
+        /// Its newest moment, without the other groups. Not set before the first copy is complete.
         #[prost(message, optional, tag = "4")]
         pub moment: ::core::option::Option<super::super::super::meta::v1::Moment>,
         /// A copy that was interrupted. It counts before the starts.
         #[prost(message, optional, tag = "5")]
         pub copy: ::core::option::Option<Received>,
-        /// The standby sends `Progress.received`. Not set by release 0.5.
+        /// Always true. A primary of release 0.6 would otherwise ignore `Progress.received`.
         #[prost(bool, tag = "6")]
         pub acknowledges: bool,
     }
@@ -108,10 +104,9 @@ pub mod demand {
         /// What holds it up; empty if nothing does.
         #[prost(string, tag = "3")]
         pub problem: ::prost::alloc::string::String,
-        /// The age of that moment. Not set by release 0.5.
+        /// The age of that moment.
         #[prost(uint64, optional, tag = "4")]
         pub lag_ms: ::core::option::Option<u64>,
-        /// Not set by release 0.5.
         #[prost(message, optional, tag = "5")]
         pub settings: ::core::option::Option<
             super::super::super::meta::v1::SiteSettings,
@@ -119,7 +114,7 @@ pub mod demand {
         /// By group, for the requests that have begun.
         #[prost(btree_map = "uint32, message", tag = "6")]
         pub received: ::prost::alloc::collections::BTreeMap<u32, Received>,
-        /// The groups that have servers, and the number of spares. Not set by release 0.5.
+        /// The groups that have servers, and the number of spares.
         #[prost(uint32, repeated, tag = "7")]
         pub groups: ::prost::alloc::vec::Vec<u32>,
         #[prost(uint32, tag = "8")]
@@ -158,7 +153,7 @@ pub mod supply {
         /// The groups that have slots.
         #[prost(uint32, repeated, tag = "4")]
         pub owners: ::prost::alloc::vec::Vec<u32>,
-        /// The time since the stream began, by a monotonic clock. Not set by release 0.5.
+        /// The time since the stream began, by a monotonic clock.
         #[prost(uint64, optional, tag = "5")]
         pub stream_ms: ::core::option::Option<u64>,
     }
@@ -178,7 +173,6 @@ pub mod supply {
         /// When the moment was made, as in Heartbeat.
         #[prost(uint64, optional, tag = "5")]
         pub stream_ms: ::core::option::Option<u64>,
-        /// Not set by release 0.5.
         #[prost(message, optional, tag = "6")]
         pub settings: ::core::option::Option<
             super::super::super::meta::v1::SiteSettings,
@@ -223,8 +217,7 @@ pub mod supply {
         /// What the group's master can load, and so may send. Not set if it does not say.
         #[prost(message, optional, tag = "3")]
         pub master: ::core::option::Option<super::Capacity>,
-        /// Identifies that snapshot. If `Want.copy` has this id, only the rest follows. 0 from release
-        /// 0.5.
+        /// Identifies that snapshot. If `Want.copy` has this id, only the rest follows.
         #[prost(fixed64, tag = "4")]
         pub snapshot_id: u64,
     }

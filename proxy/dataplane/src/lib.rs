@@ -30,4 +30,4 @@ pub mod users;
 pub use codis_conventions::slots;
 pub use codis_service::address;
 
-pub use lua::library::with_added_checks;
+pub use lua::library::with_checks as library_with_checks;

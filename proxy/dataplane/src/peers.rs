@@ -74,7 +74,7 @@ pub struct View {
     pub nodes: Vec<Endpoint>,
     /// The cluster ports of the proxies that have left `nodes` on purpose, and still run.
     pub stopping: Vec<Endpoint>,
-    /// The slots whose keys this node answers for. All, with `first_node_answers`.
+    /// The slots whose keys this node answers for.
     pub share: Share,
     /// This proxy's Sentinel port.
     pub sentinel: Option<Endpoint>,
@@ -92,11 +92,6 @@ pub struct View {
     pub refuges: [Vec<Endpoint>; 2],
     /// The ports that it announces to these clients.
     pub ports: [Option<u16>; 2],
-    /// Whether a proxy before release 0.5 may run. It cannot check short cursors.
-    pub needs_long_cursors: bool,
-    /// Whether nodes own no keys, and the first one lists all. All nodes must follow one rule, so
-    /// this holds while such a proxy may run, and for a product with `compatibility` 0.4.
-    pub first_node_answers: bool,
     /// The replicas that serve reads.
     pub replicas: Vec<Process>,
 }
@@ -113,9 +108,6 @@ impl View {
         let (node, sentinel) =
             (Endpoint::parse(&me.cluster_addr), Endpoint::parse(&me.sentinel_addr));
         let mut view = Self { number: list.number, is_leaving, is_current, ..Self::default() };
-        let has_older_leader = list.number > 0 && !list.knows_short_cursors;
-        view.needs_long_cursors = list.needs_long_cursors || has_older_leader;
-        view.first_node_answers = list.first_node_answers || view.needs_long_cursors;
         if let Some(node) = &node {
             view.nodes =
                 all(&|peer| only_if(peer.cluster_tls == me.cluster_tls, &peer.cluster_addr));
@@ -127,7 +119,6 @@ impl View {
             view.stopping = list.stopping.iter().filter_map(|it| Endpoint::parse(it)).collect();
             let place = view.nodes.iter().position(|other| other == node);
             view.share = match place {
-                _ if view.first_node_answers => Share::ALL,
                 Some(place) => Share::of(place, view.nodes.len()),
                 None => Share::NONE,
             };
@@ -153,12 +144,6 @@ impl View {
     #[must_use]
     pub fn has_other_nodes(&self) -> bool {
         self.nodes.iter().any(|node| Some(node) != self.node.as_ref())
-    }
-
-    /// Whether this is the oldest node.
-    #[must_use]
-    pub fn is_first(&self) -> bool {
-        self.node.is_some() && self.nodes.first() == self.node.as_ref()
     }
 
     /// Each node with its slots.
@@ -239,21 +224,12 @@ mod tests {
 
     fn view(me: &Peer, peers: &[&Peer], own_state: OwnState) -> View {
         let peers = peers.iter().map(|peer| (*peer).clone()).collect();
-        let list = Peers { number: 1, peers, knows_short_cursors: true, ..Peers::default() };
+        let list = Peers { number: 1, peers, ..Peers::default() };
         View::new(me, &list, own_state)
     }
 
     fn shown(endpoints: &[Endpoint]) -> Vec<String> {
         endpoints.iter().map(Endpoint::to_string).collect()
-    }
-
-    #[test]
-    fn cursors_are_long_under_a_leader_that_does_not_know_the_releases_of_proxies() {
-        let is_long = |number, knows_short_cursors| {
-            let list = Peers { number, knows_short_cursors, ..Peers::default() };
-            View::new(&Peer::default(), &list, SERVING).needs_long_cursors
-        };
-        assert_eq!([is_long(0, false), is_long(1, false), is_long(1, true)], [false, true, false]);
     }
 
     #[test]
@@ -287,12 +263,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_owns_its_slots_only_when_no_older_proxy_runs() {
+    fn a_node_owns_its_share_of_the_slots() {
         let peers = vec![peer("a"), peer("b")];
-        let list = Peers { number: 1, peers, knows_short_cursors: true, ..Peers::default() };
+        let list = Peers { number: 1, peers, ..Peers::default() };
         assert_eq!(View::new(&peer("b"), &list, SERVING).share.slots(), 8192..16_384);
-        let mixed = View::new(&peer("b"), &Peers { needs_long_cursors: true, ..list }, SERVING);
-        assert_eq!((mixed.share, mixed.redirects), (Share::ALL, false));
     }
 
     #[test]

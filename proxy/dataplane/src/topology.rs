@@ -9,7 +9,6 @@ pub use codis_proto::meta::v1::{Access, ScriptKeys};
 pub use from_group::{NotATopology, from_group};
 
 use codis_proto::meta::v1::OwnReplicas;
-use codis_state::compatibility::Compatibility;
 use codis_state::placement::Placement;
 
 use crate::slots::SLOT_COUNT;
@@ -40,16 +39,10 @@ pub struct Rules {
     pub manual_failover: bool,
     /// A proxy that stops sends MOVING to clients that have asked for it.
     pub maint_notifications: bool,
-    /// `script_keys` applies to functions too.
-    pub checks_functions: bool,
     /// A move collects misplaced keys, so no script may write any.
     pub collects_misplaced: bool,
-    /// All members and proxies can pass CLIENT KILL USER on.
-    pub kills_everywhere: bool,
     /// Whether clients may write.
     pub access: Access,
-    /// The release whose defaults and meanings apply.
-    pub compatibility: Compatibility,
 }
 
 /// The host of a standby's master in ROLE and INFO. A proxy does not know where clients reach the
@@ -66,7 +59,7 @@ impl Rules {
     /// Whether clients are told to look for the master at the other site.
     #[must_use]
     pub fn appears_as_replica(&self) -> bool {
-        self.access != Access::ReadWrite && self.compatibility.shows_role_of_site()
+        self.access != Access::ReadWrite
     }
 }
 
@@ -82,7 +75,7 @@ impl Process {
     }
 }
 
-/// What a metadata group of cluster version 4 or newer knows about the master of a group.
+/// What a metadata group knows about the master of a group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tenure {
     /// Its process, as the leader has last seen it.
@@ -91,7 +84,7 @@ pub struct Tenure {
     pub failover_epoch: Option<u64>,
     /// The master is down, and no replica can take over.
     pub is_stranded: bool,
-    /// A replica is taking over, without the master's help. Set from cluster version 5 on.
+    /// A replica is taking over, without the master's help.
     pub is_failing_over: bool,
 }
 
@@ -182,8 +175,8 @@ pub struct Topology {
     pub slots: Vec<Slot>,
     /// The placement rules: they keep related keys without a hash tag together.
     pub placement: Arc<Placement>,
-    /// The metadata group has cluster version 1, with other fences and names of connections.
-    pub is_v1: bool,
+    /// Release 0.1 has persisted it, and the fences on the servers may still have no seal.
+    pub has_plain_fences: bool,
     /// The product's rules for proxies.
     pub rules: Rules,
     /// The product's users.
@@ -200,7 +193,7 @@ impl Topology {
             groups: Vec::new(),
             slots: vec![slot; SLOT_COUNT],
             placement: Arc::default(),
-            is_v1: false,
+            has_plain_fences: false,
             copies: Default::default(),
             rules: Rules::default(),
             users: CentralUsers::unknown(),

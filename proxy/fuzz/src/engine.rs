@@ -509,7 +509,7 @@ impl Driver {
             slots: slots.collect(),
             groups,
             placement: Arc::default(),
-            is_v1: false,
+            has_plain_fences: false,
             copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),

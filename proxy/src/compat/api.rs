@@ -269,11 +269,10 @@ pub(crate) fn overview_json(state: &State, snapshot: &Snapshot) -> serde_json::R
 }
 
 fn overview_of<'a>(state: &'a State, snapshot: &'a Snapshot) -> Overview<'a> {
-    let config = snapshot.config.in_effect(snapshot.topology.rules.compatibility);
     Overview {
         version: CODIS_VERSION,
         compile: format!("rust, {}-{}", std::env::consts::OS, std::env::consts::ARCH),
-        config: crate::control::deprecated::shown_config(&config),
+        config: snapshot.config.to_json(),
         model: state.facts.model(&snapshot.config),
         stats: Stats::of(state, snapshot, true),
         slots: fillslots::to_json(&snapshot.topology),

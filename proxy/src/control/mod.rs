@@ -18,7 +18,6 @@
 
 mod admin_ports;
 mod aside;
-pub(crate) mod deprecated;
 pub(crate) mod facts;
 mod flushes;
 pub(crate) mod http;

@@ -199,10 +199,7 @@ pub(super) async fn ask(state: &State, admin_addrs: &[String]) -> Vec<(String, O
                         let body = to_bytes(response.into_body(), BODY_BYTES_MAX).await.ok()?;
                         Peers::decode(body).ok()
                     }
-                    // Release 0.4 lacks the page.
-                    StatusCode::SERVICE_UNAVAILABLE | StatusCode::NOT_FOUND => {
-                        Some(Peers::default())
-                    }
+                    StatusCode::SERVICE_UNAVAILABLE => Some(Peers::default()),
                     _ => None,
                 }
             });

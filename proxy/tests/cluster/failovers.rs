@@ -167,7 +167,6 @@ fn an_address_that_leads_to_the_server_of_another_group_is_not_used() {
     let status = bed.admin.run("status");
     let names_it = format!("leads to the server {} of group 2", stranger.address());
     assert!(status.contains(&names_it), "{status}");
-    assert!(bed.admin.run("--json status").contains("ServerTwice"), "older scripts find it");
 }
 
 #[test]

@@ -121,32 +121,6 @@ redis.register_function('Run', function(keys, args) return loadstring and 1 end)
     let listed = client.run("FUNCTION LIST LIBRARYNAME shop WITHCODE");
     assert_eq!(listed.items()[0].items().last(), Some(&Value::bulk(LIBRARY)));
     assert!(is_unchecked(&client.run("FCALL RUN 1 key")));
-    bed.admin.run("config set compatibility=0.5 --confirm");
-    eventually("it runs", || client.run("FCALL RUN 1 key").error().is_none());
-    eventually("status names only the other", || {
-        let unchecked = problems(&bed, "ScriptUnchecked");
-        unchecked.contains("script RUN of") && !unchecked.contains("script put of")
-    });
-}
-
-#[test]
-fn added_checks_only_report_in_an_upgraded_product() {
-    let Some(bed) = start() else { return };
-    bed.admin.run("config set compatibility=0.5 --confirm");
-    let mut client = bed.proxies[0].client();
-    // With its twin, this has as many functions as the library that replaces it.
-    let first = "#!lua name=shop\nredis.register_function('first', function() end)";
-    assert_eq!(client.call(&["FUNCTION", "LOAD", first]).error(), None);
-    let mut master = bed.servers[0][0].client();
-    eventually("the leader reads it", || master.run("INFO all").text().contains("function|list"));
-    assert_eq!(master.call(&["FUNCTION", "LOAD", "REPLACE", LIBRARY]).error(), None);
-    eventually("status names the key", || {
-        assert_eq!(put(&mut client, 2).error(), None);
-        problems(&bed, "ScriptUsesKeyElsewhere").contains(&key_on(2, "shop:b"))
-    });
-    assert_eq!(problems(&bed, "RequestsRefused"), "");
-    bed.admin.run("config set compatibility=0.6 --confirm");
-    eventually("it is refused", || is_refused(&put(&mut client, 2)));
 }
 
 #[test]

@@ -147,7 +147,7 @@ fn status_and_metrics_show_hidden_refusals_until_their_advice_is_followed() {
     let sample = format!("client=\"worker\",cure=\"codis-admin {cure}\"}} {refused}\n");
     assert!(metrics.contains(&sample), "{metrics}");
 
-    bed.admin.run("config set compatibility=0.5 --confirm");
+    bed.admin.run("config set script_keys=report");
     bed.proxies[0].restart();
     let mut client = bed.proxies[0].client();
     let large = format!("return 1 --{}", "x".repeat(1 << 20));
@@ -167,7 +167,7 @@ fn status_and_metrics_show_hidden_refusals_until_their_advice_is_followed() {
 }
 
 #[test]
-fn a_new_product_refuses_a_script_that_cannot_be_checked_until_its_advice_is_followed() {
+fn a_script_that_cannot_be_checked_is_refused_until_its_advice_is_followed() {
     let bed = Bed::start(1);
     let mut client = bed.proxies[0].client();
     let (own, far) = (key_on(1, "a"), key_on(2, "b"));
@@ -239,15 +239,6 @@ fn code_that_cannot_be_checked_stays_in_its_whole_database() {
         assert_eq!(client.run("EXEC").items(), [Value::Integer(1), Value::Integer(4)], "{user}");
     }
     assert_eq!(bed.proxies[0].client().run("DBSIZE").integer(), 0);
-
-    // An upgraded product keeps running such code, so its plans name it.
-    assert!(!bed.admin.run("group drain --gid 2").contains("run without checks"));
-    bed.admin.run("config set compatibility=0.5 --confirm");
-    let mut client = bed.proxies[0].client();
-    client.run("SELECT 1");
-    eventually("it runs", || client.call(&["EVAL", hidden, "0", "SELECT", "1"]).error().is_none());
-    eventually("it is named", || bed.admin.run("group drain --gid 2").contains("without checks"));
-    assert_eq!(problems(&bed, "RequestsRefused") + &problems(&bed, "ScriptUnchecked"), "");
 }
 
 #[test]

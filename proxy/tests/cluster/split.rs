@@ -110,19 +110,6 @@ fn a_drained_master_is_released_only_without_keys() {
 }
 
 #[test]
-fn an_upgraded_product_names_the_keys_of_a_master_that_it_has_released() {
-    let bed = Bed::start(1);
-    bed.admin.run("config set compatibility=0.5 --confirm");
-    let (key, master) = (key_on(1, "unreported"), &bed.servers[1][0]);
-    assert_eq!(master.client().call(&["SET", &key, "only"]), Value::ok());
-    let ended = bed.admin.try_run("scale --groups 1 --confirm");
-    let warning = format!("{} has left with 1 key that", master.address());
-    assert!(ended.code == Some(0) && ended.out.contains(&warning), "{ended:?}");
-    assert!(bed.admin.run("history").contains("with 1 keys that no move"));
-    assert_eq!(master.client().call(&["GET", &key]), Value::bulk("only"));
-}
-
-#[test]
 fn a_reported_script_cannot_write_among_the_old_copies_of_a_slot() {
     let key = key_on(1, "shop");
     let slot = codis_conventions::slots::slot(key.as_bytes());

@@ -47,7 +47,7 @@ fn restore_and_continue(fixture: &Fixture) {
             "backup restore {} {at} --to redis://:fixture@{proxy} --confirm",
             from(store)
         ));
-        assert!(!plan.contains("compatibility="), "it advises another release: {plan}");
+        assert!(!plan.contains("compatibility="), "it advises a removed setting: {plan}");
         if fixture.has("expected/users.json") {
             for command in RULE_AND_USERS {
                 assert!(plan.contains(command), "{store} lacks `{command}`: {plan}");

@@ -23,7 +23,7 @@ const MEMBER: u16 = 7420;
 const CLAIM: u16 = 7430;
 const PASSWORD: &str = "fixture";
 /// The releases of the small size.
-const FIRST_AND_LAST: [&str; 2] = ["cae2d55", "a1101dc0"];
+const FIRST_AND_LAST: [&str; 2] = ["cae2d55", "3699fdf7"];
 /// How many fixtures a test runs at a time. They mostly wait.
 const AT_ONCE: usize = 10;
 

@@ -7,7 +7,7 @@ use crate::report::{self, assert_has_fields, list};
 fn losses_and_acknowledged_risks_are_listed_after_an_upgrade() {
     for_scenario("losses", |fixture| {
         let _programs = (fixture.start_servers(), fixture.start_member(), fixture.start_proxy());
-        report::assert_upgrade_keeps_compatibility(fixture);
+        report::await_upgrade(fixture);
         assert_are_listed(fixture);
     });
 }

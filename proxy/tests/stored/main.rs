@@ -14,6 +14,7 @@ mod keys;
 mod losses;
 mod programs;
 mod report;
+mod settings;
 mod standby;
 mod users;
 
@@ -51,7 +52,7 @@ fn a_member_continues_with_the_data_dir_of_a_release() {
         if fixture.has("import.state") {
             resume_import(fixture);
         }
-        report::assert_upgrade_keeps_compatibility(fixture);
+        report::await_upgrade(fixture);
         keys::assert_all_are_served(fixture);
     });
 }
@@ -74,7 +75,7 @@ fn a_new_group_restores_the_backup_of_a_release() {
             assert_eq!(end.owners(), then.owners_after_moves());
         }
         assert_eq!(end.masters(), then.masters());
-        report::assert_upgrade_keeps_compatibility(fixture);
+        report::await_upgrade(fixture);
         keys::assert_all_are_served(fixture);
     });
 }

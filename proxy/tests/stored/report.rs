@@ -1,6 +1,7 @@
 //! What `codis-admin --json` reports about a product: that of a release, or that of today.
 
 use crate::fixture::Fixture;
+use codis_state::migration::settings::is_removed;
 use codis_testbed::{PATIENCE, eventually};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
@@ -27,13 +28,12 @@ pub fn assert_has_fields(now: &Json, then: &Json) {
     }
 }
 
-/// Waits until the cluster version has risen, and checks that this has kept `compatibility`.
-pub fn assert_upgrade_keeps_compatibility(fixture: &Fixture) {
+/// Waits until the cluster version has risen.
+pub fn await_upgrade(fixture: &Fixture) {
     eventually("the cluster version rises", || {
         let status = fixture.ask("status");
         status["upgrade"]["cluster_version"] == status["upgrade"]["version_max"]
     });
-    Report::of_today(fixture).assert_has_compatibility_of(&Report::of_release(fixture));
 }
 
 /// The status, the settings and the placement rules.
@@ -102,7 +102,6 @@ impl Report {
         assert_eq!(self.owners_after_moves(), then.owners_after_moves());
         assert_eq!(self.rules_after_change(), then.rules_after_change());
         self.assert_has_settings_of(then);
-        self.assert_has_compatibility_of(then);
         assert_eq!(self.spares(), then.spares());
         assert_eq!(self.schedule(), then.schedule());
         self.assert_is_before_or_after_operations(then);
@@ -124,22 +123,14 @@ impl Report {
         assert!(!list(&then.settings).is_empty());
         assert!(then.server_settings.is_null() || self.server_settings == then.server_settings);
         for old in list(&then.settings) {
-            let new = list(&self.settings).iter().find(|new| new["name"] == old["name"]);
-            let new = new.unwrap_or_else(|| panic!("the setting {old} is gone"));
-            assert_eq!(new["value"], old["value"], "{}", old["name"]);
+            let Some(new) = list(&self.settings).iter().find(|new| new["name"] == old["name"])
+            else {
+                assert!(is_removed(text(&old["name"])), "the setting {old} is gone");
+                continue;
+            };
+            let follows_default = old["value"] == old["default"] && new["value"] == new["default"];
+            assert!(new["value"] == old["value"] || follows_default, "{old} is now {new}");
         }
-    }
-
-    fn assert_has_compatibility_of(&self, then: &Self) {
-        // Releases up to 0.5 lack the setting.
-        let implied = if then.cluster_version() < 5 { "0.4" } else { "0.5" };
-        assert_eq!(self.compatibility(), then.compatibility().or(Some(implied)), "compatibility");
-    }
-
-    fn compatibility(&self) -> Option<&str> {
-        let setting =
-            list(&self.settings).iter().find(|setting| setting["name"] == "compatibility");
-        setting?["value"].as_str()
     }
 
     fn cluster_version(&self) -> u64 {
@@ -151,10 +142,10 @@ impl Report {
     }
 
     /// How many epochs can begin because everything is restarted. From cluster version 4 on, the
-    /// topology has the run id of each master. The rise to version 6 may begin one more.
+    /// topology has the run id of each master. The rise of the version may begin one more.
     pub fn epochs_of_restart(&self) -> u64 {
         let masters = if self.cluster_version() >= 4 { self.groups().len() as u64 } else { 0 };
-        masters + u64::from(self.cluster_version() < 6)
+        masters + 1
     }
 
     /// Whether a move, a promotion, a sync or a change of rules is under way.

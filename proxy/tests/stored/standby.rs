@@ -33,7 +33,7 @@ fn the_standby_of_a_release_follows_its_primary_and_switches_over() {
         let _standby = start_standby(&standby);
         let _primary = (primary.start_member(), primary.start_proxy());
         for site in [primary, &standby] {
-            report::assert_upgrade_keeps_compatibility(site);
+            report::await_upgrade(site);
         }
 
         write(primary, "before");

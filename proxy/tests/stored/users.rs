@@ -22,7 +22,7 @@ fn users_keep_their_passwords_rules_and_limits_after_an_upgrade() {
         // The users must come from the member.
         std::fs::remove_file(fixture.path("proxy/topology")).expect("the proxy has a copy");
         let _programs = (fixture.start_servers(), fixture.start_member(), fixture.start_proxy());
-        report::assert_upgrade_keeps_compatibility(fixture);
+        report::await_upgrade(fixture);
         Report::once_settled(fixture, &[]);
         assert_all_are_kept(fixture);
         assert_limits_apply(fixture);

@@ -97,7 +97,7 @@ fn large(moving: bool) -> State {
     for number in 0..PROXIES {
         changes.push(Change::ProxyRegister(meta::ProxyRegister {
             product: PRODUCT.into(),
-            protocol: codis_state::limits::PROTOCOL,
+            protocol: VERSION,
             token: format!("{number:032x}"),
             admin_addr: format!("proxy-{number}.east.example.com:11080"),
             proxy_addr: format!("proxy-{number}.east.example.com:19000"),

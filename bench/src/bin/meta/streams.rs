@@ -131,7 +131,7 @@ async fn follow(
 fn registration(number: usize) -> meta::ProxyRegister {
     meta::ProxyRegister {
         product: crate::group::PRODUCT.into(),
-        protocol: codis_state::limits::PROTOCOL,
+        protocol: codis_state::VERSION,
         token: format!("{number:032x}"),
         admin_addr: format!("proxy-{number}.example.com:11080"),
         proxy_addr: format!("proxy-{number}.example.com:19000"),

@@ -184,6 +184,10 @@ impl Reader<'_> {
                 self.fill(inside, &format!("{name}."), line, table);
                 continue;
             }
+            if let Some(note) = config.skip_note(name, &written(value).plain()) {
+                self.warnings.push(format!("{}:{line}: {note}", self.file));
+                continue;
+            }
             let row = config.rows().into_iter().find(|(key, _)| key.name == *name);
             let Some(key) = row.map(|(key, _)| key) else {
                 self.problem(line, &full(name), unknown(config, name, value));

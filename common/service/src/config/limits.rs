@@ -30,20 +30,6 @@ impl<T: Setting + PartialOrd> Limits<T> for RangeInclusive<T> {
     }
 }
 
-/// `"auto"`, or a value in the range.
-#[derive(Debug, Clone)]
-pub struct AutoOr<T>(pub RangeInclusive<T>);
-
-impl<T: Setting + PartialOrd> Limits<Option<T>> for AutoOr<T> {
-    fn refusal(&self, value: &Option<T>) -> Option<String> {
-        self.0.refusal(value.as_ref()?)
-    }
-
-    fn range(&self) -> String {
-        format!("\"auto\", or {}", self.0.range())
-    }
-}
-
 /// Zero, which usually means "off", or a value in the range.
 #[derive(Debug, Clone)]
 pub struct ZeroOr<T>(pub RangeInclusive<T>);

@@ -18,7 +18,7 @@ mod units;
 mod value;
 
 pub use file::{ConfigError, Loaded, Problem, hint, load, odd_space, parse};
-pub use limits::{AutoOr, Limits, ZeroOr};
+pub use limits::{Limits, ZeroOr};
 pub use period::{Period, SlowThreshold};
 pub use secret::Secret;
 pub use show::{default_toml, entries, to_json};

@@ -106,6 +106,11 @@ pub trait Configuration: Table {
     fn address_keys(&self) -> &'static [&'static str] {
         &[]
     }
+
+    /// The line for the log, if an earlier release has written this key or value, which is skipped.
+    fn skip_note(&self, _key: &str, _value: &str) -> Option<String> {
+        None
+    }
 }
 
 /// An invalid value.

@@ -288,26 +288,3 @@ units! {
     Period: "a time such as \"30s\"", Period::ambiguity;
     SlowThreshold: "a time such as \"10ms\" or \"off\"";
 }
-
-/// How a time is written that the program chooses.
-const AUTO: &str = "auto";
-
-/// A time, or `None` for `"auto"`.
-impl Setting for Option<Period> {
-    fn take(&mut self, given: &Written) -> Result<(), SettingError> {
-        let mut time = (!given.plain().eq_ignore_ascii_case(AUTO)).then(Period::default);
-        if let Some(time) = &mut time {
-            time.take(given)?;
-        }
-        *self = time;
-        Ok(())
-    }
-
-    fn written(&self) -> Written {
-        self.map_or_else(|| Written::Text(AUTO.to_owned()), |time| time.written())
-    }
-
-    fn ambiguity(&self, given: &Written) -> Option<UnitError> {
-        Period::ambiguity(&given.plain())
-    }
-}

@@ -132,7 +132,7 @@ impl<'a> Product<'a> {
         Ok(())
     }
 
-    /// The kinds of the operations that run. `None` for a release without the list.
+    /// The kinds of the operations that run. `None` if the leader does not answer.
     pub(super) fn running(&self) -> Option<Vec<String>> {
         let listed = self.json("operation list");
         let running =
@@ -142,19 +142,14 @@ impl<'a> Product<'a> {
 
     /// Waits until an operation of this kind is listed, or over.
     pub(super) fn await_kind(&self, kind: Kind, is_over: impl Fn() -> bool) -> Checked {
-        let began = Instant::now();
-        wait(&format!("a {} runs", kind.name()), || match self.running() {
-            Some(running) => running.iter().any(|it| it == kind.name()) || is_over(),
-            None => began.elapsed() > Duration::from_secs(3),
+        wait(&format!("a {} runs", kind.name()), || {
+            self.running().iter().flatten().any(|it| it == kind.name()) || is_over()
         })
     }
 
     /// Waits until nothing runs.
     pub(super) fn await_rest(&self) -> Checked {
-        let rested = wait("all operations end", || match self.running() {
-            Some(running) => running.is_empty(),
-            None => !self.json("status").to_string().contains("ShapeUnfinished"),
-        });
+        let rested = wait("all operations end", || self.running().is_some_and(|it| it.is_empty()));
         rested.inspect_err(|_| crate::cluster::say(&self.admin().try_run("operation list").out))
     }
 

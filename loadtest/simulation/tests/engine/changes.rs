@@ -410,7 +410,7 @@ impl World {
 /// Masters die only with odd seeds, so that planned changes are also checked alone.
 fn run(seed: u64) -> [u64; 5] {
     let mut settings = Settings::new(&ProxyConfig::default(), "token");
-    (settings.ping_us, settings.ping_timeout_us, settings.reconnect_us_max) = (0, None, 20_000);
+    (settings.ping_us, settings.ping_timeout_us, settings.reconnect_us_max) = (0, 0, 20_000);
     settings.failover_wait_us = 600_000_000;
     let engine = |shard| Engine::new(settings.clone(), shard, 0, seed);
     let (rng, proxies) = (fastrand::Rng::with_seed(seed), vec![engine(0), engine(1)]);

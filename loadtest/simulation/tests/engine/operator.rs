@@ -100,7 +100,7 @@ impl Operator {
             slots: slots.collect(),
             groups,
             placement: Arc::default(),
-            is_v1: false,
+            has_plain_fences: false,
             copies: Default::default(),
             users: self.users.clone(),
             rules: Default::default(),

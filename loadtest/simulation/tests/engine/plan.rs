@@ -262,7 +262,7 @@ impl Plan {
         let settings = &mut self.settings;
         (settings.failover_wait_us, settings.config.backend_primary_only) = (5_000_000, true);
         (settings.recv_timeout_us, settings.send_timeout_us) = (0, 0);
-        (settings.ping_timeout_us, settings.connect_timeout_us) = (Some(1_000_000), 1_000_000);
+        (settings.ping_timeout_us, settings.connect_timeout_us) = (1_000_000, 1_000_000);
         settings.session_recv_timeout_s = 0;
     }
 
@@ -297,7 +297,7 @@ impl Plan {
         settings.connect_timeout_us = 100_000;
         settings.reconnect_us_max = [25_000, 200_000][rng.usize(..2)];
         settings.ping_us = [0, 40_000, 1_000_000][rng.usize(..3)];
-        settings.ping_timeout_us = Some([0, 120_000, 1_000_000][rng.usize(..3)]);
+        settings.ping_timeout_us = [0, 120_000, 1_000_000][rng.usize(..3)];
         settings.late_us = [20, 1_000, 50_000][seed as usize / 3 % 3];
         settings.silent_us = [60_000, 500_000][seed as usize / 9 % 2];
         settings.replica_lag_us = [0, 800_000][rng.usize(..2)];
@@ -307,7 +307,7 @@ impl Plan {
             // A read from a replica and a write to its master could overtake each other.
             settings.config.backend_primary_only = true;
             settings.recv_timeout_us = 0;
-            settings.ping_timeout_us = None;
+            settings.ping_timeout_us = 0;
             settings.send_timeout_us = 0;
         } else {
             settings.session_recv_timeout_s = [0, 2, 60][rng.usize(..3)];

@@ -223,7 +223,7 @@ impl World {
             groups: groups.collect(),
             slots: (0..SLOT_COUNT).map(initial).collect(),
             placement: Arc::default(),
-            is_v1: false,
+            has_plain_fences: false,
             copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),

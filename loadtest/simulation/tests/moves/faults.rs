@@ -122,12 +122,8 @@ impl World {
             return self.crash(server, pause);
         }
         let Server { group, spare: target, .. } = &self.servers[server];
-        let failover = pb::GroupFailover {
-            group: *group,
-            target: target.clone(),
-            reason: "it is down".to_owned(),
-            ..Default::default()
-        };
+        let failover =
+            pb::GroupFailover { group: *group, target: target.clone(), ..Default::default() };
         let outcome = self.apply(Change::GroupFailover(failover), 0);
         if !matches!(outcome.result, Some(pb::outcome::Result::Accepted(_))) {
             // The previous failover of this group is not over.

@@ -3,6 +3,7 @@
 use crate::plan::{Bug, Plan, Trouble};
 use crate::world::{Event, World};
 use codis_conventions::reserved::RESERVED_KEYS;
+use codis_state::reasons::text_of;
 use std::time::Duration;
 
 /// How long everything may take to complete after the last fault, in microseconds.
@@ -124,7 +125,7 @@ impl World {
             return vec![format!("past rules have left keys at {:?}", placement.leftovers_at)];
         }
         if let Some(change) = placement.change
-            && !(self.plan.strays && change.failure.contains("redis-cli"))
+            && !(self.plan.strays && text_of(change.failure_code.as_ref()).contains("redis-cli"))
         {
             return vec![format!("other rules: {change:?}")];
         }
@@ -134,7 +135,8 @@ impl World {
                 return Some(format!("slot {number} has leftovers at {:?}", slot.leftovers_at));
             }
             let action = slot.action.as_ref()?;
-            let waits = self.plan.strays && action.failure.contains("redis-cli");
+            let waits =
+                self.plan.strays && text_of(action.failure_code.as_ref()).contains("redis-cli");
             (!waits).then(|| format!("slot {number}: {action:?}"))
         });
         open.collect()

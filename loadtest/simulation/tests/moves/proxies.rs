@@ -126,7 +126,7 @@ impl World {
         }
         let change = pb::ProxyRegister {
             product: "sim".into(),
-            protocol: codis_state::limits::PROTOCOL_MIN,
+            protocol: codis_state::VERSION,
             token: target.token.clone(),
             admin_addr: format!("10.0.1.{proxy}:11080"),
             proxy_addr: format!("10.0.1.{proxy}:19000"),

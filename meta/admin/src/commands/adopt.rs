@@ -10,7 +10,6 @@ use codis_member::client::Api;
 use codis_problems::Code;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
-use codis_state::settings::OF_NEW_PRODUCTS;
 use meta::command::Change;
 
 const NEXT_STEPS: &str = "\
@@ -125,9 +124,7 @@ impl Session {
 
     /// Turns off what the old proxies would not take part in.
     async fn behave_like_codis(&mut self) -> Result<(), Failure> {
-        let defaults = OF_NEW_PRODUCTS.map(|(name, _)| (name.to_owned(), String::new()));
-        let values =
-            defaults.into_iter().chain([("failover_after".to_owned(), "0".to_owned())]).collect();
+        let values = [("failover_after".to_owned(), "0".to_owned())].into();
         let request = api::SetSettingsRequest { call: self.named(), values };
         self.client.call(request, Api::set_settings).await?;
         let remove = self.client.call(api::GetPlacementRequest {}, Api::get_placement).await?.rules;

@@ -260,16 +260,16 @@ impl Session {
         keep: Retention,
         consent: Consent,
     ) -> Result<(), Failure> {
-        let is_strict = self.compatibility().await?.needs_consent_to_delete();
+        keep.refuse_ambiguous(new.every_s)?;
         let effect = self.effect_on_backups(new).await?;
-        let deletes = effect == RetentionEffect::MayDelete;
-        if is_strict || deletes {
-            keep.refuse_ambiguous(new.every_s)?;
-        }
         if effect == RetentionEffect::None {
             return Ok(());
         }
-        confirm::ask_if(is_strict && deletes, "this deletes backups earlier", consent.confirm)
+        confirm::ask_if(
+            effect == RetentionEffect::MayDelete,
+            "this deletes backups earlier",
+            consent.confirm,
+        )
     }
 
     /// What a schedule does to the backups that are kept now. Prints which it deletes.
@@ -278,21 +278,7 @@ impl Session {
         new: &meta::BackupSchedule,
     ) -> Result<RetentionEffect, Failure> {
         let request = api::ScheduleBackupsRequest { call: None, schedule: Some(new.clone()) };
-        let lost = match self.client.call(request, Api::check_backup_schedule).await {
-            // Members before release 0.5 do not check.
-            Err(error) if error.code() == "UNIMPLEMENTED" => {
-                let old = self.backups().await?.stored.and_then(|stored| stored.schedule);
-                let url = new.url.trim_end_matches('/');
-                let old = old.filter(|old| old.url.trim_end_matches('/') == url);
-                let is_shorter = old.is_some_and(|old| old.keep_s > new.keep_s);
-                return Ok(if is_shorter {
-                    RetentionEffect::MayDelete
-                } else {
-                    RetentionEffect::None
-                });
-            }
-            checked => checked?.problems,
-        };
+        let lost = self.client.call(request, Api::check_backup_schedule).await?.problems;
         lost.iter().for_each(|lost| eprintln!("warning: {}", output::problem(lost)));
         Ok(match lost.first().map(|expiry| expiry.arguments.get("count")) {
             None => RetentionEffect::None,

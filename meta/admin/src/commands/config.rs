@@ -6,9 +6,7 @@ use crate::confirm::{self, Answer};
 use crate::{Failure, output};
 use clap::Subcommand;
 use codis_member::client::Api;
-use codis_problems::Code;
 use codis_proto::admin::v1 as api;
-use codis_state::compatibility::Compatibility;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Subcommand)]
@@ -27,8 +25,7 @@ pub(crate) enum ConfigCommand {
         /// NAME=VALUE, or NAME VALUE for a single setting as in Redis
         #[arg(required = true, value_name = "NAME=VALUE")]
         settings: Vec<String>,
-        /// Do not ask before a change that turns a protection off, or one of `compatibility`.
-        /// Without a terminal, only the latter needs this
+        /// Do not ask before a change that turns a protection off
         #[arg(long)]
         confirm: bool,
         #[command(flatten)]
@@ -88,35 +85,15 @@ impl Session {
         }
     }
 
-    /// The release whose defaults and meanings apply to the product.
-    pub(super) async fn compatibility(&mut self) -> Result<Compatibility, Failure> {
-        let request = api::GetStatusRequest { brief: true };
-        Ok(Compatibility::of_status(&self.client.call(request, Api::get_status).await?))
-    }
-
-    /// Shows which protections these values turn off and which behaviour they change, and asks.
+    /// Shows which protections these values turn off, and asks.
     async fn warn_of_settings(
         &mut self,
         values: &BTreeMap<String, String>,
         given: bool,
     ) -> Result<(), Failure> {
         let request = api::SetSettingsRequest { call: None, values: values.clone() };
-        let mut lost = match self.client.call(request, Api::check_settings).await {
-            // Members of an older release do not check.
-            Err(error) if error.code() == "UNIMPLEMENTED" => return Ok(()),
-            checked => checked?.problems,
-        };
-        let plan: Vec<_> = lost.extract_if(.., |note| Code::BehaviourChanges.is_of(note)).collect();
+        let lost = self.client.call(request, Api::check_settings).await?.problems;
         lost.iter().for_each(|lost| eprintln!("warning: {}", output::problem(lost)));
-        if !plan.is_empty() {
-            eprintln!("the plan:");
-            for change in &plan {
-                let text = |name| change.arguments.get(name).map_or("", String::as_str);
-                let [subject, old, new] = ["subject", "old", "new"].map(text);
-                eprintln!("  {subject}\n    now:  {old}\n    then: {new}");
-            }
-            return confirm::ask("this changes how the product behaves", given);
-        }
         match !lost.is_empty()
             && confirm::answer("this turns a protection off", given)? == Answer::No
         {

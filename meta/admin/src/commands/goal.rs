@@ -3,7 +3,6 @@
 use super::Session;
 use super::shape::LOOK_EVERY;
 use crate::{Failure, output};
-use codis_conventions::text::count;
 use codis_member::client::{Api, ClientError};
 use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
@@ -123,14 +122,6 @@ impl Session {
                             "note: later commands have changed the plan, and stay in effect: see \
                              `codis-admin history`",
                         );
-                    }
-                    for (server, keys) in &goal.left_keys {
-                        self.output.said(&format!(
-                            "warning: {server} has left with {} that no move has taken along. \
-                             Scripts may have written them, so copy those that you need before \
-                             you switch it off",
-                            count(*keys, "key")
-                        ));
                     }
                     return Ok(self
                         .output

@@ -12,7 +12,6 @@ use codis_problems::Code;
 use codis_proto::admin::v1 as api;
 use codis_service::clock::{self, Reading};
 use codis_service::tls::{Dialing, ServerTls, TlsKeys};
-use codis_state::compatibility::Compatibility;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -438,8 +437,7 @@ impl Session {
         }
         let groups = status.groups.iter().flat_map(|it| &it.groups);
         let mut masters = groups.filter_map(|group| Some(&group.servers.first()?.addr));
-        let is_guarded = Compatibility::of_status(&status).guards_clocks();
-        if let Some(master) = masters.find(|it| is_guarded && status.clocks_off.contains(it)) {
+        if let Some(master) = masters.find(|it| status.clocks_off.contains(it)) {
             return Err(Failure::Said(format!(
                 "the clock of the master {master} differs from the others, so keys would expire at \
                  wrong times. Nothing was done: synchronise the clocks"

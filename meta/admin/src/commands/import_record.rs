@@ -44,8 +44,7 @@ pub(super) struct ImportRecord {
 }
 
 impl Session {
-    /// Begins a record. There is none with `--to`, which needs no metadata group, for a viewer, or
-    /// before cluster version 6.
+    /// Begins a record. There is none with `--to`, which needs no metadata group, or for a viewer.
     pub(super) async fn begin_record(
         &mut self,
         scope: &Scope,
@@ -58,9 +57,7 @@ impl Session {
         for attempt in 0_u64.. {
             let Err(error) = record.send(Step::Begin, None).await else { break };
             match (error.code().as_str(), error.rule()) {
-                ("UNIMPLEMENTED" | "PERMISSION_DENIED", _) | (_, Some("UNSUPPORTED_VERSION")) => {
-                    return Ok(None);
-                }
+                ("PERMISSION_DENIED", _) => return Ok(None),
                 (_, Some("BACKUP_UNDER_WAY")) if attempt == 0 => {
                     self.output.said("waiting for the backup that was ordered before");
                 }

@@ -167,8 +167,7 @@ impl Session {
         if !check || severe == 0 {
             return Ok(());
         }
-        let parts = status.problems.iter().take(severe).filter(|it| !it.part_of.is_empty());
-        Err(Failure::Said(codis_conventions::text::count(severe - parts.count(), "severe warning")))
+        Err(Failure::Said(codis_conventions::text::count(severe, "severe warning")))
     }
 
     /// The options of a change.

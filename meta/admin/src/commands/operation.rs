@@ -73,12 +73,9 @@ impl WaitReport {
 }
 
 impl Session {
-    /// The running operations. A leader before release 0.6 lists none.
+    /// The running operations.
     pub(super) async fn operations(&mut self) -> Result<api::Operations, ClientError> {
-        match self.client.call(api::ListOperationsRequest {}, Api::list_operations).await {
-            Err(error) if error.code() == "UNIMPLEMENTED" => Ok(api::Operations::default()),
-            listed => listed,
-        }
+        self.client.call(api::ListOperationsRequest {}, Api::list_operations).await
     }
 
     pub(super) async fn operation(&mut self, command: OperationCommand) -> Result<(), Failure> {

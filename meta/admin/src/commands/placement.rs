@@ -12,12 +12,10 @@ use codis_member::client::Api;
 use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
-use codis_state::compatibility::Compatibility;
 use codis_state::operations::Kind;
 use codis_state::placement::{
     Program, extended, programs, replaced_by, shadowing, shown, whole_database,
 };
-use codis_state::version::V5;
 use std::time::{Duration, Instant};
 
 /// How often to check whether rules are in effect.
@@ -52,7 +50,7 @@ pub(crate) enum PlacementCommand {
         #[arg(long, conflicts_with = "program", required_unless_present_any = ["program", "whole"])]
         tag: Option<String>,
         /// Make the database act as one Redis: keys with hash tags follow the rule too. This is the
-        /// default for a new rule with --db and without --keys, unless `compatibility` is 0.4
+        /// default for a new rule with --db and without --keys
         #[arg(long, requires = "db", conflicts_with_all = ["keys", "program"])]
         whole: bool,
         /// Leave the keys of the database that have hash tags in the slots of these
@@ -131,8 +129,7 @@ impl Session {
                 detach,
             } => {
                 let (mut remove, add) = match (program, keys) {
-                    (Some(program), _) if replace => (Vec::new(), known(&program)?.rules.clone()),
-                    (Some(program), _) => (Vec::new(), self.rules_of(&program).await?),
+                    (Some(program), _) => (Vec::new(), known(&program)?.rules.clone()),
                     (None, Keys { db: Some(database), keys: None }) if !untagged => {
                         self.edit_of_database(database, tag, whole).await?
                     }
@@ -152,7 +149,7 @@ impl Session {
             }
             PlacementCommand::Remove { keys, program, all, consent, detach } => {
                 let remove = match program {
-                    Some(program) => self.rules_of(&program).await?,
+                    Some(program) => known(&program)?.rules.clone(),
                     None if all => self.last_rules().await?,
                     None if keys.db.is_none() && keys.keys.is_none() => {
                         let text =
@@ -192,26 +189,9 @@ impl Session {
         let is_it =
             |rule: &meta::PlacementRule| rule.database == Some(database) && rule.keys.is_empty();
         let stored = self.last_rules().await?.into_iter().find(is_it);
-        let status =
-            self.client.call(api::GetStatusRequest { brief: true }, Api::get_status).await?;
-        // The same proxies are too old for users.
-        let mut proxies = status.proxies.iter().flat_map(|all| &all.proxies);
-        let has_older_proxy = proxies.any(|proxy| {
-            proxy.connected && proxy.model.as_ref().is_some_and(|model| model.ignores_users)
-        });
-        let version = status.upgrade.as_ref().map_or(0, |upgrade| upgrade.cluster_version);
-        let is_supported = version >= V5 && !has_older_proxy;
-        let is_default = is_supported && Compatibility::of_status(&status).places_whole_databases();
-        if insists && !is_supported {
-            return Err(Failure::Said(
-                "a whole database cannot be placed yet: finish the upgrade of all members and \
-                 proxies first (`codis-admin status` lists them)"
-                    .to_owned(),
-            ));
-        }
         let mut rule = whole_database(database);
         rule.tag = tag.or(stored.as_ref().map(|stored| stored.tag.clone())).unwrap_or(rule.tag);
-        rule.whole = insists || stored.as_ref().map_or(is_default, |stored| stored.whole);
+        rule.whole = insists || stored.as_ref().is_none_or(|stored| stored.whole);
         let replaced = stored.filter(|stored| rule.whole && !stored.whole);
         Ok((replaced.into_iter().collect(), vec![rule]))
     }
@@ -256,12 +236,6 @@ impl Session {
         Ok(self.client.call(request, Api::edit_placement).await?)
     }
 
-    /// The rules of a well-known program.
-    async fn rules_of(&mut self, program: &str) -> Result<Vec<meta::PlacementRule>, Failure> {
-        let known = known(program)?;
-        Ok(known.rules_in(self.compatibility().await?, &self.last_rules().await?).to_vec())
-    }
-
     /// The rules after the pending change, or the current ones if there is none.
     pub(super) async fn last_rules(&mut self) -> Result<Vec<meta::PlacementRule>, Failure> {
         let placement = self.get_placement().await?;
@@ -293,20 +267,13 @@ impl Session {
     ) -> Result<(), Failure> {
         let request =
             api::EditPlacementRequest { call: None, remove: remove.clone(), add: add.clone() };
-        let checked = match self.client.call_for(PLAN_TIME, request, Api::check_placement).await {
-            Err(error) if error.code() == "UNIMPLEMENTED" => {
-                self.output.said("note: the leader's release cannot tell whether the keys fit");
-                api::MovesChecked::default()
-            }
-            checked => checked?,
-        };
+        let checked = self.client.call_for(PLAN_TIME, request, Api::check_placement).await?;
         let is_overflow = overflows(&checked);
         let given = Consent { confirm: consent.confirm || is_overflow };
         self.ask_before_moves(&checked, "keys will move to other groups", given)?;
         if is_overflow {
-            let is_needed = self.compatibility().await?.needs_consent_to_delete();
             let what = "this change of the rules makes a server evict keys";
-            confirm::ask_if(is_needed, what, consent.confirm)?;
+            confirm::ask(what, consent.confirm)?;
         }
         let mut changed = self.edit_placement(remove.clone(), add.clone()).await?;
         if detach {

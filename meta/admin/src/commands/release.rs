@@ -102,8 +102,7 @@ impl Session {
                  that has finished, or cancel the moves"
             ));
         }
-        // Members of older releases know no standbys.
-        let is_standby = self.standby_status().await.is_ok_and(|it| it.phase() == Phase::Standby);
+        let is_standby = self.standby_status().await?.phase() == Phase::Standby;
         if is_standby && slots.iter().any(|slot| slot.group == gid) {
             return refuse(format!(
                 "this product is a standby, and needs group {gid} for the primary's slots: promote \

@@ -364,11 +364,7 @@ impl Session {
 
     /// The last good backups that the product remembers, each with its newest moment.
     async fn known_backups(&mut self) -> Result<Vec<BackupResult>, Failure> {
-        let status = match self.client.call(api::GetBackupsRequest {}, Api::get_backups).await {
-            // Members before release 0.4 make no backups.
-            Err(error) if error.code() == "UNIMPLEMENTED" => return Ok(Vec::new()),
-            status => status?,
-        };
+        let status = self.client.call(api::GetBackupsRequest {}, Api::get_backups).await?;
         let mut stored = status.stored.unwrap_or_default();
         if let Some(last) = &mut stored.last_scheduled {
             last.unix_ms = last.unix_ms.max(status.newest_unix_ms.unwrap_or(0));

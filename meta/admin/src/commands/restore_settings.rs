@@ -5,7 +5,7 @@ use codis_conventions::shell;
 use codis_member::users::megabytes;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::PlacementRule;
-use codis_state::compatibility;
+use codis_state::migration::settings::{is_removed, skip_note};
 
 pub(super) struct Missing {
     pub(super) rules: Vec<PlacementRule>,
@@ -28,14 +28,13 @@ impl Missing {
             rules.iter().any(|new| (new.database, &new.keys) == (old.database, &old.keys))
         };
         let replaced = present.iter().filter(is_replaced).cloned().collect();
+        let skipped = layout.settings.iter().filter_map(|(name, value)| skip_note(name, value));
+        skipped.for_each(|note| eprintln!("note: {note}"));
         let own: Vec<(&String, &String)> = match settings {
-            None => layout.settings.iter().collect(),
+            None => layout.settings.iter().filter(|(name, _)| !is_removed(name)).collect(),
             Some(present) => {
                 let differing = present.settings.iter().filter_map(|setting| {
-                    // Its default is the release that made the backup, which is unknown.
-                    let default =
-                        (setting.name != compatibility::SETTING).then_some(&setting.default);
-                    let value = layout.settings.get(&setting.name).or(default)?;
+                    let value = layout.settings.get(&setting.name).unwrap_or(&setting.default);
                     (*value != setting.value).then_some((&setting.name, value))
                 });
                 differing.collect()

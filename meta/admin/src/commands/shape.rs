@@ -19,6 +19,9 @@ use std::time::{Duration, Instant};
 /// How long planning may take. It asks every server, and may sample keys.
 pub(super) const PLAN_TIME: Duration = Duration::from_secs(300);
 
+/// The default of `--give-up-after`.
+pub(super) const GIVE_UP_AFTER_S: u64 = 30;
+
 /// How often the progress is checked, and servers that are starting.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -45,10 +48,9 @@ pub(crate) struct Order {
     /// Exit when the work has ended; this is the default
     #[arg(long, conflicts_with = "detach")]
     wait: bool,
-    /// Fail when one obstacle has lasted for this long; 0 for never. The leader keeps trying. The
-    /// default is 30, or 0 if `compatibility` is 0.4
-    #[arg(long, value_name = "SECONDS", conflicts_with = "detach")]
-    give_up_after: Option<u64>,
+    /// Fail when one obstacle has lasted for this long; 0 for never. The leader keeps trying
+    #[arg(long, value_name = "SECONDS", conflicts_with = "detach", default_value_t = GIVE_UP_AFTER_S)]
+    give_up_after: u64,
 }
 
 #[derive(Debug, Args)]
@@ -165,22 +167,7 @@ impl Session {
         let name = file.display().to_string();
         let text = codis_service::text_file::read(path);
         let text = text.map_err(|why| Failure::Said(format!("cannot use {name}: {why}")))?;
-        self.declaration(&name, &text).await
-    }
-
-    pub(super) async fn declaration(
-        &mut self,
-        name: &str,
-        text: &str,
-    ) -> Result<api::Declaration, Failure> {
-        let failure = |why: String| Failure::Said(format!("cannot use {name}: {why}"));
-        let declared =
-            declaration::parse(text, &declaration::Product::default()).map_err(failure)?;
-        if declared.placement.is_none() {
-            return Ok(declared);
-        }
-        let (compatibility, rules) = (self.compatibility().await?, self.last_rules().await?);
-        declaration::parse(text, &declaration::Product { compatibility, rules }).map_err(failure)
+        declaration::read(&name, &text)
     }
 
     /// Fails unless a plan has nothing to do, and no slot moves.
@@ -263,10 +250,7 @@ impl Session {
                     ));
                 }
             }
-            let give_up_after = match order.give_up_after {
-                Some(seconds) => Duration::from_secs(seconds),
-                None => self.compatibility().await?.give_up_after(),
-            };
+            let give_up_after = Duration::from_secs(order.give_up_after);
             let mut expect_epoch = plan.epoch;
             if let Some(users_change) = users_change {
                 // If another change comes between, the goal is planned again.

@@ -7,7 +7,7 @@ use crate::{Failure, confirm, output};
 use api::change_standby_request::{Empty, Follow, Promote, What};
 use clap::Subcommand;
 use codis_backup::moment;
-use codis_member::client::{Api, ClientError};
+use codis_member::client::Api;
 use codis_problems::Code;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::pairing::Phase;
@@ -123,7 +123,7 @@ impl Session {
     }
 
     pub(super) async fn standby_status(&mut self) -> Result<api::StandbyStatus, Failure> {
-        self.client.call(api::GetStandbyRequest {}, Api::get_standby).await.map_err(explained)
+        Ok(self.client.call(api::GetStandbyRequest {}, Api::get_standby).await?)
     }
 
     /// Has a change checked, asks the operator about it, and makes it.
@@ -139,9 +139,9 @@ impl Session {
         if !consent.confirm {
             let dry = api::ChangeStandbyRequest { dry_run: true, ..request.clone() };
             let checked = self.client.call_for(CHECK_TIME, dry, Api::change_standby).await;
-            confirm::ask(&question(&checked.map_err(explained)?), false)?;
+            confirm::ask(&question(&checked?), false)?;
         }
-        self.client.call_for(time, request, Api::change_standby).await.map_err(explained)
+        Ok(self.client.call_for(time, request, Api::change_standby).await?)
     }
 
     async fn await_promotion(&mut self) -> Result<api::StandbyStatus, Failure> {
@@ -170,15 +170,4 @@ fn loss(status: &api::StandbyStatus, unix_ms: u64, is_partial: bool) -> String {
         (_, true) => format!("the data of {}, or less in some groups", moment::text(unix_ms)),
     };
     format!("with {data}. It lacks all later writes of the one at {other}")
-}
-
-fn explained(error: ClientError) -> Failure {
-    match error {
-        ClientError::Refused(status) if status.code() == tonic::Code::Unimplemented => {
-            Failure::Said(
-                "the metadata group knows no standbys yet: upgrade its members first".into(),
-            )
-        }
-        error => error.into(),
-    }
 }

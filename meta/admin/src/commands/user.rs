@@ -4,7 +4,7 @@ use super::Session;
 use crate::cli::Consent;
 use crate::{Failure, confirm, output};
 use clap::Subcommand;
-use codis_member::client::{Api, ClientError};
+use codis_member::client::Api;
 use codis_member::users::{MEGABYTE, hash_passwords};
 use codis_problems::Code;
 use codis_proto::admin::v1 as api;
@@ -182,15 +182,9 @@ impl Session {
         Ok(all.all(|it| it.presence() == meta::Presence::Stopped || it.acked_epoch >= status.epoch))
     }
 
-    /// The users. It fails if the leader's release has none, and would ignore declared ones.
+    /// The users.
     pub(super) async fn users(&mut self) -> Result<api::Users, Failure> {
-        match self.client.call(api::ListUsersRequest {}, Api::list_users).await {
-            Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => {
-                let said = "the metadata group cannot store users yet: upgrade its members first";
-                Err(Failure::Said(said.to_owned()))
-            }
-            users => Ok(users?),
-        }
+        Ok(self.client.call(api::ListUsersRequest {}, Api::list_users).await?)
     }
 
     /// Makes a change. It fails unless all proxies have it. Returns its epoch.

@@ -7,7 +7,6 @@ use codis_conventions::text::count;
 use codis_member::states;
 use codis_problems::Severity;
 use codis_proto::admin::v1 as api;
-use codis_state::compatibility::Compatibility;
 use comfy_table::{Cell, ContentArrangement, Table};
 use std::io::IsTerminal as _;
 
@@ -18,7 +17,7 @@ pub(crate) fn status(status: &api::Status, is_verbose: bool) -> String {
     let columns = std::io::stdout().is_terminal().then(|| Table::new().width()).flatten();
     let columns = columns.filter(|columns| *columns > 0);
     let width = columns.map_or(COLUMNS_MAX, |columns| columns.min(COLUMNS_MAX));
-    let problems = problems(status);
+    let problems = super::problems(status);
     let mut lines = vec![verdict(status, &problems)];
     for ShownProblem { is_severe, text, details } in &problems {
         let first = format!("{}: {text}", if *is_severe { "warning" } else { "note" });
@@ -36,25 +35,6 @@ pub(crate) fn status(status: &api::Status, is_verbose: bool) -> String {
 fn wrapped(text: &str, width: u16) -> String {
     let one = |line| Vec::from_iter(folded(line, width.saturating_sub(4), " ")).join("\n    ");
     Vec::from_iter(text.lines().map(one)).join("\n")
-}
-
-fn problems(status: &api::Status) -> Vec<ShownProblem> {
-    let mut problems = super::problems(status);
-    if status.upgrade.is_none() && runs_several_releases(status) {
-        let text = "an upgrade is half done: the leader runs an older release than other members \
-                    or proxies";
-        problems.push(ShownProblem { is_severe: false, text: text.into(), details: Vec::new() });
-    }
-    problems
-}
-
-/// For a leader before cluster version 3, which does not report upgrades.
-fn runs_several_releases(status: &api::Status) -> bool {
-    let members = status.members.iter().flat_map(|all| &all.members).map(|one| &one.version);
-    let proxies = status.proxies.iter().flat_map(|all| &all.proxies);
-    let proxies = proxies.filter_map(|one| Some(&one.model.as_ref()?.version));
-    let mut versions = members.chain(proxies).filter(|version| !version.is_empty());
-    versions.next().is_some_and(|first| versions.any(|other| other != first))
 }
 
 fn verdict(status: &api::Status, problems: &[ShownProblem]) -> String {
@@ -97,11 +77,7 @@ fn facts(status: &api::Status) -> Vec<String> {
 
 fn versions(status: &api::Status) -> String {
     status.upgrade.as_ref().map_or_else(String::new, |upgrade| {
-        let (number, kept) = (upgrade.cluster_version, Compatibility::of_status(status));
-        match kept == Compatibility::of_version(number) {
-            true => format!(", cluster version {number}"),
-            false => format!(", cluster version {number}, compatibility {}", kept.release()),
-        }
+        format!(", cluster version {}", upgrade.cluster_version)
     })
 }
 
@@ -114,10 +90,6 @@ fn short_tables(status: &api::Status, width: u16) -> Vec<String> {
         true => NO_GROUP.to_owned(),
         false => fitted(tables::servers(&all.groups)),
     }));
-    if status.operations.is_none() {
-        // Only the slots of an older leader show its moves.
-        parts.extend(status.slots.as_ref().map(|all| tables::slots(&all.slots)));
-    }
     parts.extend((!status.spares.is_empty()).then(|| fitted(super::shape::pool(&status.spares))));
     if let Some(all) = &status.proxies {
         let is_empty = all.proxies.is_empty();
@@ -191,7 +163,9 @@ mod tests {
         let proxies = vec![api::Proxy { model, ..Default::default() }];
         let all = api::Status {
             product: "shop".into(),
-            warnings: vec!["it is bad".into(), "it is odd".into()],
+            problems: ["it is bad", "it is odd"]
+                .map(|text| codis_problems::Problem { text: text.into(), ..Default::default() })
+                .into(),
             severe_warnings: 1,
             groups: Some(api::Groups { groups: vec![group] }),
             proxies: Some(api::Proxies { proxies, ..Default::default() }),

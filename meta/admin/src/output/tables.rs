@@ -172,7 +172,7 @@ pub(crate) fn groups(groups: &[api::Group]) -> String {
     text
 }
 
-/// Why a server is not as it should be. A leader of release 0.2 sends only texts.
+/// Why a server is not as it should be.
 fn detail(server: &api::Server) -> Option<String> {
     let facts = server.facts.iter().flat_map(|facts| [&facts.error, &facts.trouble]);
     let text = [&server.sync_failure].into_iter().chain(facts).find(|text| !text.is_empty());

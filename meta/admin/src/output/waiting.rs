@@ -63,8 +63,8 @@ impl Progress {
         let froms: BTreeSet<u32> = open.iter().map(|(one, _)| one.from).collect();
         let in_the_way = now.sources.iter().filter(|source| froms.contains(&source.gid));
         for api::MoveSource { gid, trouble, .. } in in_the_way.filter(|it| !it.trouble.is_empty()) {
-            // The failure of a slot may be the same, in the form in which the state keeps it.
-            troubles.insert(codis_state::reason(trouble), format!("group {gid}: {trouble}"));
+            // This replaces the failure of a slot that has the same cause.
+            troubles.insert(trouble.clone(), format!("group {gid}: {trouble}"));
         }
         if now.paused && !open.is_empty() {
             let paused = "moves are paused: `codis-admin slots resume` resumes them";
@@ -255,7 +255,7 @@ mod tests {
     fn the_wait_ends_when_the_keys_of_the_awaited_slots_are_safe_or_lost() {
         let is_over = |slot, lost| {
             let one =
-                api::UnsafeMove { from: 1, to: 2, slots: vec![slot], lost, reason: "".into() };
+                api::UnsafeMove { from: 1, to: 2, slots: vec![slot], lost, ..Default::default() };
             let now = api::Moves { unsafe_moves: vec![one], ..Default::default() };
             Progress::of(&[(0, 2)].into(), &now, &now).is_over()
         };

@@ -1,6 +1,7 @@
 //! Changes and events as sentences.
 
 use codis_member::clock::time_text;
+use codis_problems::Problem;
 use codis_proto::admin::v1 as api;
 use time::OffsetDateTime;
 
@@ -15,7 +16,7 @@ pub(crate) fn changed(what: &str, changed: &api::Changed) -> String {
 }
 
 /// A problem in the user's language: Chinese if the locale asks for it, otherwise English.
-pub(crate) fn problem(problem: &codis_problems::Problem) -> String {
+pub(crate) fn problem(problem: &Problem) -> String {
     let set = ["LC_ALL", "LC_MESSAGES", "LANG"].iter().filter_map(|name| std::env::var(name).ok());
     match set.into_iter().find(|locale| !locale.is_empty()) {
         Some(locale) if locale.starts_with("zh") => codis_problems::chinese(problem),
@@ -31,17 +32,14 @@ pub(crate) struct ShownProblem {
     pub(crate) details: Vec<String>,
 }
 
-/// The problems of a status, one per cause. Older leaders send only texts.
+/// The problems of a status, one per cause.
 pub(crate) fn problems(status: &api::Status) -> Vec<ShownProblem> {
-    let shown = |(place, text): (usize, &String)| {
-        let is_severe = place < status.severe_warnings as usize;
-        let Some(it) = status.problems.get(place) else {
-            return Some(ShownProblem { is_severe, text: text.clone(), details: Vec::new() });
-        };
-        let details = it.details.iter().map(problem).collect();
-        it.part_of.is_empty().then(|| ShownProblem { is_severe, text: problem(it), details })
+    let shown = |(place, it): (usize, &Problem)| ShownProblem {
+        is_severe: place < status.severe_warnings as usize,
+        text: problem(it),
+        details: it.details.iter().map(problem).collect(),
     };
-    status.warnings.iter().enumerate().filter_map(shown).collect()
+    status.problems.iter().enumerate().map(shown).collect()
 }
 
 /// What was done, followed by the notes for the operator.

@@ -72,7 +72,7 @@ async fn make(shared: &Arc<Shared>, url: &str, kind: Kind) -> Result<Made, Faile
     }
     let store = shared.claim(url, kind).await?;
     shared.after_clocks(|| clock::agreed().is_some()).await;
-    if before.terms_before > Some(0) {
+    if before.terms_before > 0 {
         // The same topology may have been restored before, with a clock that was ahead.
         for name in Series::names(&store).await? {
             shared.timelines.pass(&before, Series::read(&store, name).await?.writer);

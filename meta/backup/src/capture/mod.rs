@@ -33,7 +33,6 @@ use codis_proto::admin::v1::BackupWork;
 use codis_proto::link::v1::order::What;
 use codis_proto::meta::v1 as pb;
 use codis_state::operations::{self, Kind as OperationKind, Wanted};
-use codis_state::version::V6;
 pub use cut::{CUT_LEAD_MS, Cut, Cuts, cut_after, until_next_cut};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -98,14 +97,14 @@ pub struct View {
     guarded: BTreeSet<u32>,
     /// The run id of each group's master, if the leader knows it.
     runs: BTreeMap<u32, String>,
-    /// A move of cluster version 1 is running, whose keys are on either group.
+    /// A move of release 0.1 is being completed, whose keys are on either group.
     is_migrating: bool,
     backups: pb::Backups,
     /// The restore that keeps a new series from beginning, and the id of the last one.
     restore: Option<String>,
     restore_id_last: u64,
-    /// See `State.terms_before`. `None` while a leader may follow that knows no timelines.
-    terms_before: Option<u64>,
+    /// See `State.terms_before`.
+    terms_before: u64,
     /// The moment at which it has taken over from its primary; 0 if it never has.
     promoted_ms: u64,
 }
@@ -133,7 +132,7 @@ impl View {
             backups: state.backups.clone().unwrap_or_default(),
             restore: restore_in_the_way(state),
             restore_id_last: state.restore_id_last,
-            terms_before: (state.version >= V6).then_some(state.terms_before),
+            terms_before: state.terms_before,
             promoted_ms: state.pairing.iter().flat_map(|it| &it.moment).map(|it| it.unix_ms).sum(),
         }
     }

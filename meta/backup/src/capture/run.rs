@@ -102,7 +102,7 @@ impl Running {
         let view = shared.view();
         shared.timelines.pass(&view, before);
         let timeline = shared.timelines.now(&view);
-        let first = view.terms_before.map_or_else(moment::now, |_| timeline.first_writer());
+        let first = timeline.first_writer();
         let writer = first.max(before.saturating_add(1));
         let log = Log::new(series.clone(), writer, last);
         let run = Arc::new(Run {

@@ -33,13 +33,9 @@ impl Timelines {
         Self { term, known: Mutex::default() }
     }
 
-    /// The present one. It changes when the clock has been set back, and when the cluster version
-    /// first allows timelines.
+    /// The present one. It changes when the clock has been set back.
     pub(super) fn now(&self, view: &View) -> Timeline {
-        self.at(
-            view.terms_before.map_or(0, |before| before.saturating_add(self.term)),
-            Reading::of(moment::now()),
-        )
+        self.at(view.terms_before.saturating_add(self.term), Reading::of(moment::now()))
     }
 
     fn at(&self, term: u64, clock: Option<Reading>) -> Timeline {
@@ -73,8 +69,7 @@ mod tests {
 
     #[test]
     fn a_leader_writes_after_all_that_its_store_has() {
-        let (timelines, view) =
-            (Timelines::new(3), View { terms_before: Some(0), ..View::of(&Default::default()) });
+        let (timelines, view) = (Timelines::new(3), View::of(&Default::default()));
         for (stored, wanted) in [(2, 3), (70, 71), (71, 71)] {
             timelines.pass(&view, Timeline::new(stored, 0).first_writer() + 1);
             assert_eq!(timelines.now(&view), Timeline::new(wanted, 0));

@@ -5,8 +5,6 @@ use std::time::Duration;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::placement;
-use codis_state::settings;
-use codis_state::version::V5;
 use pb::RefusalCode as Code;
 use pb::command::Change;
 use tokio::time::{Instant, sleep, timeout};
@@ -54,31 +52,17 @@ async fn begin(plan: &Plan, node: &Node) -> Result<(), String> {
         // Check again after any change, or after the pause if there was none.
         let _ = timeout(PAUSE, standing.changed()).await;
     }
-    let is_upgrading =
-        async || node.read_stale(|state| state.data().version < V5).await == Ok(true);
-    let was_upgrading = is_upgrading().await;
     say_started(plan, node).await;
-    // The older rules have ignored the zone and the machine.
-    if was_upgrading && !(plan.zone.is_empty() && plan.machine.is_empty()) {
-        while is_upgrading().await {
-            sleep(ATTEMPT).await;
-        }
-        say_started(plan, node).await;
-    }
     Ok(())
 }
 
 /// Creates the product, with its first settings and the placement rules of well-known programs. The
 /// caller checks the state for the result.
 async fn create_product(plan: &Plan, node: &Node) -> Result<(), String> {
-    let mut settings = plan.settings.clone();
-    for (name, value) in settings::OF_NEW_PRODUCTS {
-        settings.entry(name.into()).or_insert_with(|| value.into());
-    }
     let change = Change::ProductCreate(pb::ProductCreate {
         name: plan.product.clone(),
         cluster: fastrand::u64(1..),
-        settings,
+        settings: plan.settings.clone(),
         placement: placement::programs()
             .iter()
             .flat_map(|program| &program.rules)

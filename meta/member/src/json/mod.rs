@@ -2,13 +2,11 @@
 //! .proto files define the format: field names are the same as there, and 64-bit numbers are JSON
 //! numbers, not strings.
 
-mod deprecated;
-
 use std::sync::LazyLock;
 
 use codis_problems::Problem;
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage as _, SerializeOptions};
+use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 use serde_json::Value;
 
 /// Why a message cannot be converted to JSON.
@@ -68,9 +66,7 @@ pub fn of_dynamic(message: &DynamicMessage) -> Result<Value, JsonError> {
         .stringify_64_bit_integers(false)
         .use_proto_field_name(true)
         .skip_default_fields(false);
-    let mut value = message.serialize_with_options(serde_json::value::Serializer, &options)?;
-    deprecated::add_former_names(&message.descriptor(), &mut value);
-    Ok(value)
+    Ok(message.serialize_with_options(serde_json::value::Serializer, &options)?)
 }
 
 #[cfg(test)]

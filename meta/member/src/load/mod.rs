@@ -158,7 +158,7 @@ pub fn arguments(request: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The requests of clients per second that each server gets, by its address. Its own figure would
-/// include those of Codis. `None` if a proxy of an older release does not report them.
+/// include those of Codis. `None` if a proxy has not reported them.
 #[must_use]
 pub fn server_rates(proxies: &[api::Proxy]) -> Option<BTreeMap<&str, u64>> {
     let mut all = BTreeMap::new();

@@ -10,7 +10,6 @@ use codis_proto::link::v1::Certificate;
 use codis_raft::node::{Job, JobError, Node, Wake, unix_ms};
 use codis_service::clock::Reading;
 use codis_service::tls::{NOTICE_S, Validity, shown_time};
-use codis_state::compatibility::Compatibility;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -104,7 +103,7 @@ impl Certificates {
             };
             // Tools renew a short-lived certificate after two thirds of its life.
             let is_overdue = until_s.saturating_sub(now_s) <= until_s.saturating_sub(from_s) / 4;
-            if !is_overdue || !Compatibility::of_status(status).warns_of_certificates() {
+            if !is_overdue {
                 problem.set_severity(Severity::Note);
             }
             found.push(problem);

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codis_problems::{Problem, Severity, problem};
-use codis_proto::admin::v1 as api;
+use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Job, JobError, Node, Wake};
 use codis_reconcile::{Observation, Operations, Polled};
@@ -13,7 +12,6 @@ use codis_service::address::host_port;
 use codis_service::clock::{self, Reading, TOLERANCE_MS};
 use codis_service::exposition::{Kind::Gauge, Page};
 use codis_state::State;
-use codis_state::compatibility::Compatibility;
 use parking_lot::Mutex;
 
 use super::link::Links;
@@ -109,7 +107,7 @@ impl Job for CompareClocks {
     }
 }
 
-fn problems(offsets: &[Offset], compatibility: Compatibility) -> Vec<Problem> {
+fn problems(offsets: &[Offset]) -> Vec<Problem> {
     let mut machines = BTreeMap::<_, Vec<&Offset>>::new();
     for one in offsets.iter().filter(|one| one.is_off()) {
         machines.entry((host_of(&one.address), one.ms > 0)).or_default().push(one);
@@ -119,11 +117,7 @@ fn problems(offsets: &[Offset], compatibility: Compatibility) -> Vec<Problem> {
         let more = (all.len() > NAMED_MAX).then_some("...");
         let addresses = Vec::from_iter(names.chain(more)).join(", ");
         let seconds = format!("{:+.0}", all[0].ms as f64 / 1e3);
-        let mut problem = problem!(ClockOff { addresses, seconds });
-        if !compatibility.guards_clocks() {
-            problem.set_severity(Severity::Note);
-        }
-        problem
+        problem!(ClockOff { addresses, seconds })
     };
     machines.into_values().map(problem).collect()
 }
@@ -139,7 +133,7 @@ pub(super) fn of_plan<'a>(
         Some(Offset { program: "server", address: server.address.clone(), ms })
     };
     let servers = after.groups.values().flat_map(|group| &group.servers);
-    problems(&Vec::from_iter(servers.filter_map(offset)), Compatibility::of(after))
+    problems(&Vec::from_iter(servers.filter_map(offset)))
 }
 
 impl Clocks {
@@ -151,8 +145,8 @@ impl Clocks {
     }
 
     /// One problem for each machine whose clock is off.
-    pub(super) fn problems(&self, status: &api::Status) -> Vec<Problem> {
-        problems(&self.offsets.lock(), Compatibility::of_status(status))
+    pub(super) fn problems(&self) -> Vec<Problem> {
+        problems(&self.offsets.lock())
     }
 
     /// The addresses of the processes whose clocks are off.
@@ -190,8 +184,7 @@ mod tests {
         let offsets = [("a:1", 1900), ("b:1", 3_600_020), ("b:2", 3_599_990), ("c:1", -9000)];
         let clocks =
             Clocks { offsets: Mutex::new(offsets.map(offset).into()), ..Clocks::default() };
-        let texts =
-            Vec::from_iter(clocks.problems(&api::Status::default()).into_iter().map(|it| it.text));
+        let texts = Vec::from_iter(clocks.problems().into_iter().map(|it| it.text));
         assert_eq!(texts.len(), 2, "{texts:?}");
         assert!(texts[0].contains("b:1, b:2 is off by +3600 s"), "{texts:?}");
         assert!(texts[1].contains("c:1 is off by -9 s"), "{texts:?}");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use codis_problems::{Problem, Reason, problem, reason};
+use codis_problems::{Problem, Reason, ToReason as _, problem, reason};
 use codis_proto::meta::v1 as pb;
 use parking_lot::Mutex;
 use pb::command::Change;
@@ -37,7 +37,7 @@ type Steps = Vec<(&'static str, u64)>;
 #[derive(Debug)]
 struct Failover {
     target: String,
-    reason: String,
+    reason: Reason,
     steps: Steps,
     heard: Instant,
 }
@@ -52,6 +52,12 @@ impl Failover {
         let began = self.steps.first().map_or(0, |(_, at)| *at);
         let before = |later: Option<Reason>, (step, at): &(&str, u64)| {
             let ms = at.saturating_sub(began);
+            let step = match *step {
+                "prepared" => reason!(Prepared {}),
+                "switched" => reason!(Switched {}),
+                "ended" => reason!(Ended {}),
+                _ => reason!(Aborted {}),
+            };
             Some(match later {
                 Some(steps) => reason!(EarlierStep { step, ms, steps }),
                 None => reason!(LastStep { step, ms }),
@@ -100,7 +106,7 @@ impl Counters {
         match &accepted.command.change {
             Some(Change::GroupFailover(change)) => {
                 self.failovers.fetch_add(1, Ordering::Relaxed);
-                let (target, reason) = (change.target.clone(), change.reason.clone());
+                let (target, reason) = (change.target.clone(), change.reason_code.to_reason());
                 let (steps, heard) = (vec![("began", now)], Instant::now());
                 latest.insert(change.group, Failover { target, reason, steps, heard });
             }
@@ -154,7 +160,12 @@ mod tests {
         };
         happens(500, step(pb::PromoteStep::Prepared));
         assert!(counters.news().is_empty(), "a planned promotion");
-        let began = pb::GroupFailover { group: 7, target, reason, ..Default::default() };
+        let began = pb::GroupFailover {
+            group: 7,
+            target,
+            reason_code: Some(Reason::quote(reason).into()),
+            ..Default::default()
+        };
         happens(1_000, Change::GroupFailover(began));
         let words = counters.news().pop().expect("a failover").text;
         assert!(words.contains("group 7 to b:2 began at 1970-01-01T00:00:01Z (still"), "{words}");

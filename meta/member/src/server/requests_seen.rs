@@ -14,7 +14,6 @@ use codis_raft::node::{Job, JobError, Node, Wake};
 use codis_state::placement::{self, fails, is_same_kind};
 use codis_state::placement_rules::groups_with_slots;
 use codis_state::script_keys::{self, KIND_BYTES_MAX, KINDS_MAX};
-use codis_state::version::V6;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
@@ -124,11 +123,7 @@ impl RequestsSeen {
         // The time is stored when it has doubled: after a minute at first, and at least hourly.
         let is_due = watched_s >= stored.watched_s + stored.watched_s.clamp(60, 3600);
         let is_new = (&kinds, may_have_misplaced) != (&stored.kinds, stored.may_have_misplaced);
-        (data.version >= V6 && (is_due || is_new)).then_some(pb::RequestsSeen {
-            watched_s,
-            kinds,
-            may_have_misplaced,
-        })
+        (is_due || is_new).then_some(pb::RequestsSeen { watched_s, kinds, may_have_misplaced })
     }
 }
 
@@ -142,7 +137,7 @@ impl Job for StoreRequests {
         // Each pass counts as an interval in which proxies have watched.
         sleep(INTERVAL).await;
         let (node, seen) = (&self.0, Arc::clone(&self.1));
-        let is_watched = seen.links.protocols().values().min().is_some_and(|oldest| *oldest >= V6);
+        let is_watched = !seen.links.protocols().is_empty();
         let reported = seen.links.cross_slots();
         let next = node.read_stale(move |state| seen.next(state.data(), reported, is_watched));
         if let Ok(Some(next)) = next.await {

@@ -32,7 +32,7 @@ use super::votes::GiveVotes;
 use crate::auth::{Guard, Token};
 use crate::config::HttpCompat;
 use crate::transport::{Hall, MemberService, Peers};
-use codis_problems::{problem, unavailable};
+use codis_problems::{Reason, problem, unavailable};
 use codis_raft::node::Node;
 use codis_reconcile::Operations;
 use codis_service::names::Names;
@@ -298,7 +298,9 @@ impl Services {
     pub(crate) fn begun(&self) -> Result<Arc<Serving>, Status> {
         match &*self.stage.borrow() {
             Stage::Begun(serving) => Ok(Arc::clone(serving)),
-            Stage::Starting(reason) => Err(unavailable(&problem!(MemberStarting { reason }))),
+            Stage::Starting(reason) => {
+                Err(unavailable(&problem!(MemberStarting { reason: Reason::quote(reason) })))
+            }
             Stage::Stopping => Err(stopping()),
         }
     }

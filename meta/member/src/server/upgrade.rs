@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_state::VERSION;
-use codis_state::compatibility::Compatibility;
+use codis_state::migration::settings::groups_that_need_outside_replicas;
+use codis_state::{VERSION, is_upgraded};
 use futures_util::future::join_all;
 use pb::Presence;
 use pb::command::Change;
@@ -52,20 +52,13 @@ impl Upgrade {
 
     /// How far the upgrade has come. Only the leader knows.
     pub(super) fn progress(&self, data: &pb::State) -> api::Upgrade {
-        let is_raised = data.version == VERSION;
         api::Upgrade {
             cluster_version: data.version,
             version_max: VERSION,
-            members: if is_raised { Vec::new() } else { self.members.borrow().clone() },
-            proxies: older_proxies(data, &self.links.protocols(), VERSION),
-            compatibility: Compatibility::of(data).release().to_owned(),
+            members: if is_upgraded(data) { Vec::new() } else { self.members.borrow().clone() },
+            proxies: older_proxies(data, &self.links.protocols()),
+            groups: groups_that_need_outside_replicas(data),
         }
-    }
-
-    /// Whether all members and proxies support what a cluster version has added. That stays true
-    /// during the upgrade to a later one.
-    pub(super) fn has_reached(&self, data: &pb::State, version: u32) -> bool {
-        data.version >= version && older_proxies(data, &self.links.protocols(), version).is_empty()
     }
 }
 
@@ -80,14 +73,14 @@ impl Job for Raise {
 
     async fn run(&mut self, _: u64) -> Result<Wake, JobError> {
         let (node, upgrade) = (&self.node, Arc::clone(&self.upgrade));
-        if node.standing().borrow().version >= VERSION {
+        if node.read_stale(|state| is_upgraded(state.data())).await? {
             return Ok(Wake::ON_CHANGE);
         }
         upgrade.members.send_replace(older_members(node, &self.peers).await);
         let is_ready = node.read(move |state| {
             let (data, left) = (state.data(), upgrade.progress(state.data()));
-            let is_due = !data.product.is_empty() && data.version < VERSION;
-            is_due && state.may_raise() && left.members.is_empty() && left.proxies.is_empty()
+            let is_due = !data.product.is_empty() && !is_upgraded(data);
+            is_due && left.members.is_empty() && left.proxies.is_empty() && left.groups.is_empty()
         });
         if is_ready.await == Ok(true) {
             node.step(Change::VersionRaise(pb::VersionRaise {})).await?;
@@ -108,17 +101,17 @@ async fn older_members(node: &Node, peers: &Peers) -> Vec<u64> {
     join_all(others.map(is_older)).await.into_iter().flatten().collect()
 }
 
-/// The proxies that may not support the `wanted` version. `connected` has the versions of the
+/// The proxies that may not support the newest version. `connected` has the versions of the
 /// proxies with a stream.
 ///
 /// A stopped proxy counts until another one serves with the new release. Otherwise an operator
 /// could not go back if the first new proxy does not work.
-fn older_proxies(data: &pb::State, connected: &BTreeMap<String, u32>, wanted: u32) -> Vec<String> {
-    let is_proven = connected.values().any(|version| *version >= wanted);
+fn older_proxies(data: &pb::State, connected: &BTreeMap<String, u32>) -> Vec<String> {
+    let is_proven = connected.values().any(|version| *version >= VERSION);
     let is_older = |proxy: &&pb::Proxy| match (proxy.presence(), connected.get(&proxy.token)) {
-        (Presence::Stopped, _) => data.version < wanted && !is_proven,
-        (_, Some(version)) => *version < wanted,
-        (_, None) => data.version < wanted,
+        (Presence::Stopped, _) => !is_upgraded(data) && !is_proven,
+        (_, Some(version)) => *version < VERSION,
+        (_, None) => !is_upgraded(data),
     };
     data.proxies.values().filter(is_older).map(|proxy| proxy.token.clone()).collect()
 }
@@ -126,6 +119,7 @@ fn older_proxies(data: &pb::State, connected: &BTreeMap<String, u32>, wanted: u3
 #[cfg(test)]
 mod tests {
     use super::*;
+    use codis_state::version::PREVIOUS;
 
     fn older(version: u32, proxies: &[(&str, Presence, Option<u32>)]) -> Vec<String> {
         let (mut data, mut connected) =
@@ -136,7 +130,7 @@ mod tests {
             data.proxies.insert(token.into(), proxy);
             connected.extend(protocol.map(|protocol| (token.to_owned(), protocol)));
         }
-        older_proxies(&data, &connected, VERSION)
+        older_proxies(&data, &connected)
     }
 
     #[test]
@@ -145,26 +139,16 @@ mod tests {
             ("lost", Presence::Lost, None),
             ("new", Presence::Online, Some(VERSION)),
             ("not yet here", Presence::Online, None),
-            ("old", Presence::Online, Some(2)),
+            ("old", Presence::Online, Some(PREVIOUS)),
         ];
-        assert_eq!(older(2, &proxies), ["lost", "not yet here", "old"]);
+        assert_eq!(older(PREVIOUS, &proxies), ["lost", "not yet here", "old"]);
         assert_eq!(older(VERSION, &proxies), ["old"]);
-    }
-
-    #[test]
-    fn a_proxy_of_the_last_release_keeps_the_features_of_that_release() {
-        let proxy = pb::Proxy { presence: Presence::Online.into(), ..Default::default() };
-        let proxies = [(String::new(), proxy)].into();
-        let data = pb::State { version: VERSION - 1, proxies, ..Default::default() };
-        let connected = [(String::new(), VERSION - 1)].into();
-        let older = |wanted| older_proxies(&data, &connected, wanted).len();
-        assert_eq!([VERSION - 1, VERSION].map(older), [0, 1]);
     }
 
     #[test]
     fn a_stopped_proxy_holds_the_version_back_until_a_new_one_serves() {
         let stopped = ("stopped", Presence::Stopped, None);
-        assert_eq!(older(1, &[stopped]), ["stopped"]);
-        assert!(older(1, &[stopped, ("new", Presence::Online, Some(VERSION))]).is_empty());
+        assert_eq!(older(PREVIOUS, &[stopped]), ["stopped"]);
+        assert!(older(PREVIOUS, &[stopped, ("new", Presence::Online, Some(VERSION))]).is_empty());
     }
 }

@@ -18,8 +18,7 @@ use codis_raft::{DecodeError, Envelope, ReceiveError};
 /// The metadata key with which a stream identifies its sender: `id@host:port`.
 pub(super) const FROM_KEY: &str = "codis-member";
 
-/// The metadata key with the highest cluster version that the sender supports. Releases before
-/// version 3 do not send it.
+/// The metadata key with the highest cluster version that the sender supports.
 pub(super) const VERSION_KEY: &str = "codis-version";
 
 /// How long to wait for the group's knowledge about a member that asks. After that, this member's
@@ -140,7 +139,7 @@ impl Member for MemberService {
             _ => peers.meet(from, address),
         };
         let told = request.metadata().get(VERSION_KEY).and_then(|value| value.to_str().ok());
-        let version_max = told.and_then(|told| told.parse().ok()).unwrap_or(version::V2);
+        let version_max = told.and_then(|told| told.parse().ok()).unwrap_or(0);
         let (standing, mut packets) = (node.standing(), request.into_inner());
         while let Some(packet) = packets.message().await? {
             let envelope = Envelope::decode(&packet.envelope).map_err(unreadable)?;
@@ -154,14 +153,8 @@ impl Member for MemberService {
 
 /// Keeps a member that would read the log by other rules from voting and leading.
 fn refuse_older(member: u64, version_max: u32, agreed: u32) -> Result<(), Status> {
-    if version_max >= agreed {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "the group has cluster version {agreed}, which member {member} does not support: run \
-         release {} or a newer one there",
-        codis_service::release::NAME
-    )))
+    version::check_program(&format!("member {member}"), version_max, agreed)
+        .map_err(Status::failed_precondition)
 }
 
 fn gone(gone: Gone) -> Status {

@@ -24,8 +24,7 @@ pub fn hashed(rule: &[u8]) -> Option<String> {
     }
 }
 
-/// Drops Valkey's `alldbs`, also in a selector. Every user has all databases, and members of
-/// release 0.5 would refuse the word.
+/// Drops Valkey's `alldbs`, also in a selector. Every user has all databases.
 fn without_all_databases(rule: &str) -> String {
     let kept = |word: &str| match word.trim_matches(['(', ')']) {
         inner if inner.eq_ignore_ascii_case("alldbs") => word.replace(inner, ""),

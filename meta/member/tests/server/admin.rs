@@ -1,6 +1,6 @@
 //! The status for operators.
 
-use codis_problems::{problem, texts};
+use codis_problems::{Reason, problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::meta::v1::command::Change;
@@ -41,7 +41,8 @@ async fn the_status_warns_of_problems() {
     member.make_group(1, &["a:1"]).await;
     let error = "connection refused".to_owned();
     member.servers.show("a:1", api::ServerFacts { error, ..Default::default() });
-    let fence = problem!(ProxiesNotFenced { proxies: "p", reason: "a:1 does not answer" });
+    let fence =
+        problem!(ProxiesNotFenced { proxies: "p", reason: Reason::quote("a:1 does not answer") });
     *member.servers.troubles.lock() = vec![fence.clone()];
     let api::Status { warnings, problems, severe_warnings, .. } = status(&member).await;
     assert!(warnings[0].contains("1024 slots belong to no group"), "{warnings:?}");

@@ -22,7 +22,7 @@ fn request(change: Change) -> api::ChangeRequest {
 fn register(token: &str, epoch: u64) -> Change {
     Change::ProxyRegister(pb::ProxyRegister {
         product: "demo".into(),
-        protocol: 1,
+        protocol: codis_state::VERSION,
         token: token.into(),
         admin_addr: format!("{token}:11080"),
         proxy_addr: format!("{token}:19000"),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use codis_member::config::HttpCompat;
+use codis_problems::Reason;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::SentinelSeen;
@@ -268,8 +269,9 @@ async fn a_promotion_call_returns_when_the_promotion_is_over() {
             let epoch = promotion().await.expect("it has begun").epoch;
             let group = 1;
             if !done {
-                let reason = "b:1 is too far behind".to_owned();
-                let abort = pb::GroupPromoteAbort { group, epoch, reason };
+                let reason_code = Some(Reason::quote("b:1 is too far behind").into());
+                let abort =
+                    pb::GroupPromoteAbort { group, epoch, reason_code, ..Default::default() };
                 return drop(member.make(Change::GroupPromoteAbort(abort)).await);
             }
             let masters = [(1, "a:1".to_owned())].into();
@@ -345,7 +347,7 @@ async fn proxy(token: &'static str) -> (String, tokio::sync::mpsc::UnboundedRece
 async fn register(member: &Member, token: &str, admin_addr: &str) {
     let register = pb::ProxyRegister {
         product: "demo".into(),
-        protocol: 1,
+        protocol: codis_state::VERSION,
         token: token.into(),
         admin_addr: admin_addr.into(),
         proxy_addr: "127.0.0.1:19000".into(),

@@ -1,13 +1,14 @@
 //! Proxies' streams.
 
+use codis_problems::problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::member_message::Body;
 use codis_proto::link::v1::order::What;
 use codis_proto::link::v1::{Ack, Done, MemberMessage, ProxyMessage, Stats, Stopping};
 use codis_proto::link::v1::{TopologyChange, Welcome, proxy_message};
 use codis_proto::meta::v1 as pb;
+use codis_state::VERSION;
 use codis_state::delta;
-use codis_state::limits::PROTOCOL;
 use pb::Presence;
 use pb::command::Change;
 use prost::Message as _;
@@ -28,7 +29,7 @@ pub(crate) struct Proxy {
 pub(crate) fn register(token: &str) -> pb::ProxyRegister {
     pb::ProxyRegister {
         product: PRODUCT.into(),
-        protocol: PROTOCOL,
+        protocol: VERSION,
         token: token.into(),
         admin_addr: format!("{token}:11080"),
         proxy_addr: format!("{token}:19000"),
@@ -213,7 +214,7 @@ async fn a_foreign_proxy_is_refused_with_the_reason() {
     };
     for (register, code, words) in [
         (with(|one| one.product = "other".into()), Code::FailedPrecondition, "product \"other\""),
-        (with(|one| one.protocol = 0), Code::FailedPrecondition, "upgrade the proxy"),
+        (with(|one| one.protocol = 0), Code::FailedPrecondition, "stop all members and proxies"),
         (with(|one| one.cluster = 1), Code::FailedPrecondition, "another metadata group"),
         (with(|one| one.admin_addr = "p:11080".into()), Code::AlreadyExists, "stop it first"),
         (with(|one| one.token = "no token".into()), Code::InvalidArgument, "proxy's token"),
@@ -338,7 +339,6 @@ async fn an_operator_makes_a_proxy_reload_its_settings_and_gets_the_result() {
             other => panic!("an order was due, not {other:?}"),
         };
         assert!(matches!(order.what, Some(What::Reload(_))));
-        // Release 0.2 sends no problems.
         let (number, error) = (order.number, error.to_owned());
         let done = Done {
             library: None,
@@ -347,7 +347,7 @@ async fn an_operator_makes_a_proxy_reload_its_settings_and_gets_the_result() {
             number,
             notes: notes.clone(),
             error,
-            problems: Vec::new(),
+            problems: notes.iter().map(|remark| problem!(ProxyRemark { remark })).collect(),
         };
         proxy.say(proxy_message::Body::Done(done)).await;
         match answer.await.expect("it did not panic") {
@@ -355,10 +355,6 @@ async fn an_operator_makes_a_proxy_reload_its_settings_and_gets_the_result() {
             Err(status) => assert_eq!(status.message(), "proxy p: line 3 is wrong"),
         }
     }
-    let old = pb::ProxyRegister { protocol: 1, ..register("old") };
-    let _old = Proxy::connect(&member, old).await.expect("it is taken in");
-    let status = reload("old").await.expect("no panic").expect_err("it does not know orders");
-    assert!(status.message().contains("upgrade it by hand"), "{}", status.message());
     let status = reload("nobody").await.expect("no panic").expect_err("there is none");
     assert!(status.message().contains("is not connected"), "{}", status.message());
 }

@@ -3,7 +3,6 @@
 mod admin;
 mod change;
 mod codis;
-mod compat;
 mod discovery;
 mod group;
 mod link;

@@ -242,10 +242,6 @@ impl Operations for FakeServers {
 
     fn heard_late(&self, _addresses: Vec<String>) {}
 
-    fn unstored_losses(&self) -> Vec<pb::DataLoss> {
-        Vec::new()
-    }
-
     async fn pass_barrier(&self, _: u64) -> OperationResult<()> {
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! The web page: its stream, the calls of its scripts, and access control.
 
 use codis_member::server::ANSWER_BYTES_MAX;
+use codis_problems::Reason;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
@@ -203,7 +204,8 @@ async fn a_streaming_call_returns_lines_with_its_error_last() {
     let address = "b:1".to_owned();
     let advance = pb::GroupSyncAdvance { address: address.clone(), order };
     member.make(Change::GroupSyncAdvance(advance)).await;
-    let finish = pb::GroupSyncFinish { address, order, failure: "no room".into() };
+    let failure_code = Some(Reason::quote("no room").into());
+    let finish = pb::GroupSyncFinish { address, order, failure_code, ..Default::default() };
     member.make(Change::GroupSyncFinish(finish)).await;
     let mut last = waiting;
     while let Some(line) = lines.next_line().await.expect("lines") {

@@ -32,7 +32,7 @@ async fn filled(member: &Member) {
     member.make(Change::SlotActionCreate(create)).await;
     let register = pb::ProxyRegister {
         product: "demo".into(),
-        protocol: 2,
+        protocol: codis_state::VERSION,
         token: "p".into(),
         admin_addr: "p:11080".into(),
         proxy_addr: "p:19000".into(),

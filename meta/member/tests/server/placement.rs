@@ -51,7 +51,7 @@ async fn servers_that_already_have_keys_are_accepted_without_rules() {
     let member = product().await;
     has(&member, "b:1", &["any"]);
     let notes = assign(&member, 0, 511, 1).await.expect("assigned");
-    assert!(notes[0].contains("default placement rules of new products were removed"));
+    assert!(notes[0].contains("built-in placement rules were removed"));
     assert_eq!(rules(&member).await, 0);
     assert_eq!(assign(&member, 512, 1023, 2).await.expect("assigned"), [""; 0]);
 }

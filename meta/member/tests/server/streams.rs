@@ -2,6 +2,7 @@
 
 use api::sync_progress::Phase;
 use api::watch_event::Event;
+use codis_problems::Reason;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use pb::PromoteStep;
@@ -40,8 +41,10 @@ async fn a_promotion_is_answered_when_it_is_over() {
         member.make(Change::GroupPromoteAdvance(advance)).await;
     }
     assert!(!waiting.is_finished(), "the others do not follow yet");
-    let not_following = BTreeMap::from([("c:1".to_owned(), "it is down".to_owned())]);
-    let finish = pb::GroupPromoteFinish { group: 1, epoch, not_following, ..Default::default() };
+    let not_following_code =
+        BTreeMap::from([("c:1".to_owned(), Reason::quote("it is down").into())]);
+    let finish =
+        pb::GroupPromoteFinish { group: 1, epoch, not_following_code, ..Default::default() };
     member.make(Change::GroupPromoteFinish(finish)).await;
     let changed = waiting.await.expect("it did not panic").expect("promoted").into_inner();
     assert_eq!(changed.epoch, member.epoch().await);
@@ -58,7 +61,8 @@ async fn a_promotion_that_is_given_up_is_an_error_with_the_reason() {
     let waiting = tokio::spawn(async move { admin.promote_server(promote()).await });
     eventually("it has begun", async || promotion(&member).await.is_some()).await;
     let epoch = promotion(&member).await.expect("it has begun");
-    let abort = pb::GroupPromoteAbort { group: 1, epoch, reason: "it lags".into() };
+    let reason_code = Some(Reason::quote("it lags").into());
+    let abort = pb::GroupPromoteAbort { group: 1, epoch, reason_code, ..Default::default() };
     member.make(Change::GroupPromoteAbort(abort)).await;
     let status = waiting.await.expect("it did not panic").expect_err("given up");
     assert_eq!(status.code(), Code::FailedPrecondition);
@@ -127,7 +131,7 @@ async fn a_sync_reports_its_progress_until_it_is_done() {
         (copying.phase(), copying.total_bytes, copying.left_bytes),
         (Phase::Copying, 100, 40)
     );
-    let finish = pb::GroupSyncFinish { address: "b:1".into(), order, failure: String::new() };
+    let finish = pb::GroupSyncFinish { address: "b:1".into(), order, ..Default::default() };
     member.make(Change::GroupSyncFinish(finish)).await;
     assert_eq!(progress(&mut stream).await.phase(), Phase::Done);
     assert_eq!(stream.message().await.expect("a good end"), None);
@@ -146,7 +150,8 @@ async fn a_sync_that_fails_ends_with_the_reason() {
     let address = "b:1".to_owned();
     let advance = pb::GroupSyncAdvance { address: address.clone(), order };
     member.make(Change::GroupSyncAdvance(advance)).await;
-    let finish = pb::GroupSyncFinish { address, order, failure: "no room".into() };
+    let failure_code = Some(Reason::quote("no room").into());
+    let finish = pb::GroupSyncFinish { address, order, failure_code, ..Default::default() };
     member.make(Change::GroupSyncFinish(finish)).await;
     let status = loop {
         match stream.message().await {

@@ -330,6 +330,13 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
         &self.machine
     }
 
+    /// Whether this member leads, and has applied everything that earlier leaders have committed.
+    pub fn leads_with_whole_log(&self) -> bool {
+        let raft = &self.node.raft;
+        raft.state == StateRole::Leader
+            && self.node.store().term_at(self.applied) == Some(raft.term)
+    }
+
     /// The store, to query its status.
     pub fn store(&self) -> &S {
         &self.store

@@ -236,10 +236,11 @@ impl<M: StateMachine, S: LogStore> Member<M, S> {
     }
 
     fn take_image_if_due(&mut self) {
+        let is_converted = self.machine.take_conversion();
         let log = self.node.store();
         let since = self.applied - log.image().index;
         let due = since >= self.config.image_entries || log.bytes() >= self.config.image_log_bytes;
-        if since > 0 && (due || log.take_image_wanted()) {
+        if since > 0 && (due || is_converted || log.take_image_wanted()) {
             self.take_image();
         }
     }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use codis_proto::meta::v1 as pb;
-use codis_state::{SnapshotError, State, version};
+use codis_state::{SnapshotError, State, migration, version};
+use pb::command::Change;
 use pb::outcome::Result as Answer;
 use prost::Message;
 
@@ -27,12 +28,14 @@ pub struct Accepted {
 pub(super) struct Machine {
     pub(super) state: State,
     news: Sender<Event>,
+    /// The cluster version has risen since the last snapshot.
+    is_converted: bool,
 }
 
 impl Machine {
     /// The state before any command.
     pub(super) fn new(news: Sender<Event>) -> Self {
-        Self { state: State::new(), news }
+        Self { state: State::new(), news, is_converted: false }
     }
 
     fn publish(&self, news: Event) {
@@ -47,22 +50,33 @@ fn unfit(error: SnapshotError) -> RestoreError {
 
 impl StateMachine for Machine {
     fn apply(&mut self, index: u64, command: &[u8]) -> Vec<u8> {
+        let decoded = pb::Command::decode(command).ok();
+        let notes = decoded.iter().flat_map(|command| self.state.migration_notes(command));
+        let (notes, before) = (Vec::from_iter(notes), self.state.version());
         let bytes = self.state.apply(index, command);
         // A retry changes nothing, and is answered with the index of its first run.
         let outcome = pb::Outcome::decode(bytes.as_slice()).unwrap_or_default();
         let ran = outcome.index == index && matches!(outcome.result, Some(Answer::Accepted(_)));
-        if ran && let Ok(command) = pb::Command::decode(command) {
-            self.publish(Event::Accepted(Arc::new(Accepted {
-                index,
-                epoch: outcome.epoch,
-                command,
-            })));
+        if let Some(mut command) = decoded.filter(|_| ran) {
+            notes.iter().for_each(|note| tracing::warn!("{note}"));
+            let version = self.state.version();
+            if version != before && !matches!(command.change, Some(Change::ProductCreate(_))) {
+                tracing::info!("the cluster version has risen from {before} to {version}");
+                self.is_converted = true;
+            }
+            migration::reasons::read(&mut command);
+            let accepted = Accepted { index, epoch: outcome.epoch, command };
+            self.publish(Event::Accepted(Arc::new(accepted)));
         }
         bytes
     }
 
     fn format_of(&self, bytes: &[u8]) -> u32 {
         version::in_bytes(bytes)
+    }
+
+    fn take_conversion(&mut self) -> bool {
+        std::mem::take(&mut self.is_converted)
     }
 
     fn snapshot(&self) -> Vec<u8> {

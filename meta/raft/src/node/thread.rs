@@ -16,7 +16,7 @@ use super::machine::Machine;
 use super::standing::{Published, patience, watch_thread};
 use super::{
     Answered, CHANGES_BEHIND_MAX, Event, Membership, Node, NodeConfig, Outbox, Reader, Request,
-    Standing, Stopper,
+    Standing, Stopper, unix_ms,
 };
 use crate::{
     AnswerKind, Loaded, LogStore, Member, Notice, Output, ReceiveError, Refusal, Role, StartError,
@@ -50,6 +50,8 @@ struct Thread<S> {
     history: Arc<History>,
     news: Receiver<Event>,
     removed: bool,
+    /// The proposal that migrates the state of an old release, while it has no answer.
+    migration: Option<Ticket>,
     /// When invalid messages of peers may be logged again, and how many were not logged since the
     /// last line.
     nonsense: (Instant, u64),
@@ -113,6 +115,7 @@ impl Node {
                 history,
                 news,
                 removed: false,
+                migration: None,
                 nonsense: (Instant::now(), 0),
             };
             thread.turn();
@@ -187,13 +190,31 @@ impl<S: LogStore> Thread<S> {
     }
 
     fn propose(&mut self, mut command: pb::Command, answer: oneshot::Sender<Ended>) {
-        // A change that the cluster version does not have is not proposed.
+        if self.member.machine().state.needs_migration() {
+            return drop(answer.send(Err(ChangeError::NotTaken(Refusal::NoLeader))));
+        }
         if let Err(refusal) = self.member.machine().state.stamp(&mut command) {
             return drop(answer.send(Err(refusal.into())));
         }
         match self.member.propose(command.encode_to_vec()) {
             Ok(ticket) => drop(self.waiters.insert(ticket, Waiter::Proposal(answer))),
             Err(refusal) => drop(answer.send(Err(ChangeError::NotTaken(refusal)))),
+        }
+    }
+
+    /// Migrates the state of an old release. That is a leader's first act, and until it is done, the
+    /// rest of the process does not learn that this member leads.
+    fn migrate(&mut self) {
+        let state = &self.member.machine().state;
+        let is_due = state.needs_migration() && self.member.leads_with_whole_log();
+        if !is_due || self.migration.is_some() {
+            return;
+        }
+        let change = Some(pb::command::Change::VersionRaise(pb::VersionRaise {}));
+        let mut command = pb::Command { change, time_unix_ms: unix_ms(), ..Default::default() };
+        // After a failure, the next turn tries again.
+        if state.stamp(&mut command).is_ok() {
+            self.migration = self.member.propose(command.encode_to_vec()).ok();
         }
     }
 
@@ -214,6 +235,7 @@ impl<S: LogStore> Thread<S> {
 
     /// Drives the member, and distributes its output.
     fn turn(&mut self) {
+        self.migrate();
         let Output { messages, answers, notices } = self.member.drive();
         for message in messages {
             (self.outbox)(message);
@@ -223,6 +245,7 @@ impl<S: LogStore> Thread<S> {
         }
         self.publish();
         for answer in answers {
+            self.migration.take_if(|ticket| *ticket == answer.ticket);
             if let Some(waiter) = self.waiters.remove(&answer.ticket) {
                 self.answer(waiter, answer.kind);
             }
@@ -301,7 +324,7 @@ impl<S: LogStore> Thread<S> {
             hours: state.data().hours,
             term: status.term,
             leader: status.leader,
-            leads: status.role == Role::Leader,
+            leads: status.role == Role::Leader && !state.needs_migration(),
             fault: status.fault.map(|fault| fault.to_string()),
             removed: self.removed && !is_in,
         });

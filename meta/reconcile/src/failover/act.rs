@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use codis_problems::{Problem, Reason, problem, reason};
+use codis_problems::{Problem, Reason, ToReason as _, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::recovery;
-use codis_state::version::V5;
 use futures_util::future::join_all;
 use pb::command::Change;
 use tokio::time::Instant;
@@ -140,7 +139,7 @@ pub(crate) async fn run<M: Member, S: Masters>(
             Action::CutOff => outcome.uncut = Some(cut_off(context, group, Wait::Urgent).await),
             Action::FailOver { successor, cut_off, reason } => {
                 let how = pb::GroupFailover {
-                    reason: reason.to_string(),
+                    reason_code: Some(reason.into()),
                     cut_off: cut_off.is_some(),
                     compared: cut_off.unwrap_or_default(),
                     ..Default::default()
@@ -148,8 +147,8 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 fail_over(context, group, successor, how).await?;
             }
             Action::HandOver(successor) => {
-                let reason = reason!(ShuttingDown {}).to_string();
-                let how = pb::GroupFailover { reason, shutdown: true, ..Default::default() };
+                let reason_code = Some(reason!(ShuttingDown {}).into());
+                let how = pb::GroupFailover { reason_code, shutdown: true, ..Default::default() };
                 fail_over(context, group, successor, how).await?;
             }
             Action::Detach { run_id } => detach(context, group, &run_id).await?,
@@ -182,8 +181,8 @@ pub(crate) async fn run<M: Member, S: Masters>(
                 Err(error) => tracing::debug!("a replica cannot be reconnected: {error}"),
             },
             Action::Keep { address, why } => {
-                let kept = [(address, why.to_string())].into();
-                let seen = pb::ServersSeen { kept, ..Default::default() };
+                let kept_code = [(address, why.into())].into();
+                let seen = pb::ServersSeen { kept_code, ..Default::default() };
                 record(context, Change::ServersSeen(seen)).await?;
             }
             Action::EndScript(address) => end_script(context, group.id, address).await,
@@ -213,9 +212,6 @@ async fn record_loss<M: Member, S>(
     let (Some(loss), true) = (&restart.loss, context.member.read_stale(has_slots).await?) else {
         return Ok(());
     };
-    if group.version < V5 && !context.problems.note_unstored(&restart.run_id, loss.clone()) {
-        return Ok(());
-    }
     let pb::DataLoss { server, lag_ms, keys, .. } = loss;
     let extent = loss.extent().as_str_name();
     match restart.has_all_data {
@@ -224,10 +220,7 @@ async fn record_loss<M: Member, S>(
             tracing::warn!(extent, lag_ms, ?keys, "the master {server} of group {id} was restarted")
         }
     }
-    match group.version {
-        V5.. => record(context, Change::MasterRestarted(restart)).await,
-        _ => Ok(()),
-    }
+    record(context, Change::MasterRestarted(restart)).await
 }
 
 /// Lets replicas and proxies use a master, and raises its marks. Fails if the server
@@ -341,7 +334,7 @@ async fn fail_over<M: Member, S: Masters>(
     let Some(now) = unchanged(context, group).await? else { return Ok(()) };
     let Successor { address: target, data, donor, loss } = successor;
     let (tick, acks) = data.stored();
-    let (id, master, reason) = (group.id, &group.master.address, &how.reason);
+    let (id, master, reason) = (group.id, &group.master.address, how.reason_code.to_reason());
     let lag_ms = loss.and_then(|loss| loss.lag_ms).filter(|ms| *ms > 0);
     let lacks = lag_ms.map(|ms| format!("; any writes of about {} s are lost", ms.div_ceil(1000)));
     let lacks = lacks.unwrap_or_default();

@@ -8,7 +8,6 @@ use codis_proto::meta::v1 as pb;
 use codis_service::names::is_name;
 use codis_state::barrier;
 use codis_state::settings::{self, Setting};
-use codis_state::version::{V5, V6};
 
 use crate::server::{Observation, Polled};
 
@@ -36,9 +35,8 @@ pub(crate) struct Group {
     pub(crate) stranded: bool,
     /// The lowest fence that its master must hold.
     pub(crate) fence: u64,
-    /// The epoch and the cluster version of the whole state.
+    /// The epoch of the whole state.
     pub(crate) epoch: u64,
-    pub(crate) version: u32,
     /// The setting `failover_after`; zero if only operators change masters.
     pub(crate) after: Duration,
     /// The setting `failover_busy_wait`.
@@ -54,7 +52,7 @@ pub(crate) struct Group {
     /// See `Group.restarted_run_id`.
     pub(crate) restarted_run_id: String,
     pub(crate) has_sentinels: bool,
-    /// Some of its servers have host names, which may move. Only from cluster version 5 on.
+    /// Some of its servers have host names, which may move.
     pub(crate) has_names: bool,
     /// The number of proxies that may use its master.
     pub(crate) proxies: usize,
@@ -80,7 +78,6 @@ impl Group {
             stranded: group.stranded,
             fence: state.fence_epoch,
             epoch: state.epoch,
-            version: state.version,
             after: time(Setting::FailoverAfter),
             busy_wait: time(Setting::FailoverBusyWait),
             lag_max: Some(time(Setting::FailoverMaxLag)).filter(|lag| !lag.is_zero()),
@@ -90,7 +87,7 @@ impl Group {
             sync_steps: group.sync_steps,
             restarted_run_id: group.restarted_run_id.clone(),
             has_sentinels: !state.sentinels.is_empty(),
-            has_names: state.version >= V5 && group.servers.iter().any(|it| is_name(&it.address)),
+            has_names: group.servers.iter().any(|it| is_name(&it.address)),
             proxies: state.proxies.values().filter(|proxy| barrier::may_use(proxy, group)).count(),
             is_of_standby: codis_state::pairing::is_standby(state),
             needs_backlog: state.pairing.is_some(),
@@ -142,9 +139,8 @@ impl Group {
     /// command of a sync can arrive at any time, also after that sync has failed. The `successor`
     /// keeps what it confirms.
     pub(crate) fn may_relink(&self, successor: &str) -> bool {
-        let has_open_sync = |it: &pb::Server| it.sync.is_some() || !it.sync_failure.is_empty();
-        let confirms = |it: &pb::Server| it.in_step || self.version < V6;
-        self.replicas.iter().any(|it| it.address != successor && confirms(it) && has_open_sync(it))
+        let has_open_sync = |it: &pb::Server| it.sync.is_some() || it.sync_failure_code.is_some();
+        self.replicas.iter().any(|it| it.address != successor && it.in_step && has_open_sync(it))
     }
 
     pub(crate) fn has_server(&self, address: &str) -> bool {

@@ -11,11 +11,9 @@ use codis_service::backoff::Backoff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use codis_conventions::connection::process_v1;
 use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::barrier;
-use codis_state::version::{V1, V6};
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream;
@@ -47,11 +45,10 @@ pub(crate) fn masters(
     groups.into_iter().filter_map(master).collect()
 }
 
-/// The processes that have applied `epoch` or a later one. They may still have connections that
-/// they made under cluster version 1.
+/// The processes that have applied `epoch` or a later one.
 pub(crate) fn up_to_date(state: &pb::State, epoch: u64) -> BTreeSet<u64> {
     let proxies = state.proxies.values().filter(|proxy| proxy.acked_epoch >= epoch);
-    proxies.flat_map(|proxy| [proxy.process, process_v1(&proxy.token)]).collect()
+    proxies.map(|proxy| proxy.process).collect()
 }
 
 /// Shuts every process that has not acknowledged `epoch` out of the masters of `groups`, including
@@ -69,17 +66,14 @@ pub(crate) async fn fence<M: Member, S: Servers>(
         let groups = groups.clone();
         let look = move |state: &pb::State| {
             let late = barrier::waiting(state, epoch, &groups).tokens;
-            (masters(state, groups), up_to_date(state, epoch), late, state.version == V1)
+            (masters(state, groups), up_to_date(state, epoch), late)
         };
         let mut seen = member.read_stale(look.clone()).await?;
         // A proxy may have acknowledged to a newer leader.
-        if !seen.2.is_empty() || seen.3 {
+        if !seen.2.is_empty() {
             seen = member.read_linearizable(look).await?;
         }
-        let (masters, kept, late, is_v1) = seen;
-        if is_v1 {
-            return fence_v1(member, servers, epoch, late).await;
-        }
+        let (masters, kept, _) = seen;
         let open = masters.values().filter(|master| !fenced.contains(*master));
         let open: Vec<String> = open.cloned().collect();
         shut_out(servers, &open, epoch, &Processes::AllBut(kept)).await?;
@@ -97,25 +91,6 @@ pub(crate) async fn fence<M: Member, S: Servers>(
         }
     }
     Err(AttemptError::Failed(reason!(MastersChange {})))
-}
-
-/// A fence of cluster version 1: shuts the proxies with these tokens out of every master. The
-/// caller checks the state for the result, because it is refused if the topology changes meanwhile.
-async fn fence_v1<M: Member, S: Servers>(
-    member: &M,
-    servers: &S,
-    least: u64,
-    tokens: Vec<String>,
-) -> Result<(), AttemptError> {
-    let look = move |state: &pb::State| {
-        let all = masters(state, state.groups.keys().copied()).into_values().collect::<Vec<_>>();
-        (all, least.max(state.fence_epoch).max(state.retired_epoch), state.epoch)
-    };
-    let (all, fence, epoch) = member.read_linearizable(look).await?;
-    shut_out(servers, &all, fence, &Processes::OfTokens(tokens.clone())).await?;
-    let change = pb::FenceAdvance { epoch: fence, tokens, masters: BTreeMap::new() };
-    let _ = member.step(Change::FenceAdvance(change), epoch).await?;
-    Ok(())
 }
 
 /// Writes the fence on each of the masters, and kills the older connections.
@@ -190,7 +165,6 @@ struct Removed {
     /// All of their topologies are older than this epoch.
     epoch: u64,
     masters: Vec<String>,
-    is_v1: bool,
     has_planned_promotion: bool,
 }
 
@@ -198,18 +172,14 @@ impl Removed {
     fn of(state: &pb::State) -> Removed {
         Removed {
             tokens: state.leaving.keys().cloned().collect(),
-            processes: (state.leaving.iter())
-                .flat_map(|(token, leaving)| [leaving.process, process_v1(token)])
-                .collect(),
+            processes: state.leaving.values().map(|leaving| leaving.process).collect(),
             epoch: state.leaving.values().map(|leaving| leaving.epoch).max().unwrap_or(0),
             masters: masters(state, state.groups.keys().copied()).into_values().collect(),
-            is_v1: state.version == V1,
-            has_planned_promotion: state.version >= V6
-                && state
-                    .groups
-                    .values()
-                    .flat_map(|it| &it.promotion)
-                    .any(|it| it.failover.is_none()),
+            has_planned_promotion: state
+                .groups
+                .values()
+                .flat_map(|it| &it.promotion)
+                .any(|it| it.failover.is_none()),
         }
     }
 
@@ -217,10 +187,7 @@ impl Removed {
         self,
         context: &Context<M, S>,
     ) -> Result<(), AttemptError> {
-        let Removed { tokens, processes, epoch, masters, is_v1, .. } = self;
-        if is_v1 {
-            return fence_v1(&context.member, &context.servers, epoch, tokens).await;
-        }
+        let Removed { tokens, processes, epoch, masters, .. } = self;
         shut_out(&context.servers, &masters, epoch, &Processes::Only(processes)).await?;
         let change = pb::FenceAdvance { epoch, tokens, masters: BTreeMap::new() };
         // Refused only if the whole state has been replaced: the caller checks again.

@@ -1,7 +1,7 @@
 //! Why an operator's call on servers has failed.
 
 use codis_conventions::shell::word;
-use codis_problems::{Problem, Reason};
+use codis_problems::{Problem, Reason, ToReason};
 
 use super::member::Lost;
 use crate::server::ServerError;
@@ -99,6 +99,26 @@ pub enum Unfit {
          {typed}` shows them, and clears the marks", typed = word(.0)
     )]
     ForeignMarks(String),
+}
+
+impl ToReason for OperationError {
+    fn to_reason(&self) -> Reason {
+        match self {
+            Self::Server(error) => error.to_reason(),
+            Self::Unfit(unfit) => unfit.to_reason(),
+            Self::Failed(reason) => reason.clone(),
+            _ => Reason::quote(self),
+        }
+    }
+}
+
+impl ToReason for Unfit {
+    fn to_reason(&self) -> Reason {
+        match self {
+            Self::Problem(problem) => problem.to_reason(),
+            _ => Reason::quote(self),
+        }
+    }
 }
 
 impl From<Problem> for Unfit {

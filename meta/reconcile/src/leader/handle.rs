@@ -53,7 +53,6 @@ pub fn start(node: Node, product_auth: String, dialer: Dialer) -> Reconciler {
         context: Arc::clone(&context),
         settings: Arc::clone(&settings),
         password: product_auth,
-        last: None,
     }));
     // Also on a follower, which may have to lead while the name server is down.
     tasks.spawn(async move { own.dialer.names().follow(|| addresses(&own.member)).await });
@@ -260,9 +259,5 @@ impl Operations for Reconciler {
 
     fn news(&self) -> Vec<Problem> {
         self.context.problems.news()
-    }
-
-    fn unstored_losses(&self) -> Vec<pb::DataLoss> {
-        self.context.problems.unstored()
     }
 }

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use codis_state::version::{V1, V2};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::task::JoinSet;
@@ -24,6 +23,7 @@ use crate::membership::misplaced;
 use crate::moves::Mover;
 use crate::redis::servers::RedisServers;
 use crate::server::Masters;
+use crate::server::findings::Finding;
 use crate::server_settings::ServerSettings;
 use crate::{Context, failover, fence, poll, promotion, sentinels, standby, sync};
 use codis_raft::node::{Job, JobError, Node, Wake};
@@ -36,7 +36,6 @@ pub(crate) struct Reconcile {
     pub(crate) context: Arc<Context<Node, RedisServers>>,
     pub(crate) settings: Arc<ServerSettings>,
     pub(crate) password: String,
-    pub(crate) last: Option<Era>,
 }
 
 impl Job for Reconcile {
@@ -44,35 +43,28 @@ impl Job for Reconcile {
 
     /// Commands that were sent before it is cancelled may still run, and are guarded.
     async fn run(&mut self, term: u64) -> Result<Wake, JobError> {
-        let Self { context, settings, password, last } = self;
+        let Self { context, settings, password } = self;
         let (context, settings, password) = (&*context, &*settings, &*password);
         let Context { member, servers, dialer, exclusion, board, .. } = &**context;
-        // A linearizable read: the leader must not act by an outdated cluster version.
+        // A linearizable read: the leader must not act in an outdated role.
         let Ok(era) = member.read_linearizable(Era::of).await else {
             return Ok(Wake::after(PAUSE));
         };
-        let is_upgraded = last.replace(era).is_some_and(|last| last.version == V2);
         // Terms on the servers include the terms before a backup was restored.
         let term = era.terms_before + term;
         let mover = Mover::new((member, servers, dialer), exclusion, board, password, term)
             .with_timeouts(servers.timeouts());
-        let mover = if era.version == V1 { mover.under_v1() } else { mover };
-        let mut jobs = vec![job(|| mover.finish_v1(is_upgraded))];
-        // Version 1 has no failovers, and its moves are only completed.
-        jobs.extend(match era.version {
-            _ if era.is_standby => vec![
+        let has_old_keys = || context.polled().values().any(|it| it.last.has(Finding::OldMoveKeys));
+        let mut jobs = vec![job(|| mover.finish_split_slots(has_old_keys))];
+        jobs.extend(match era.is_standby {
+            true => vec![
                 job(|| poll::run(context)),
                 job(|| standby::run(context)),
                 job(|| settings.run(context)),
                 job(|| misplaced::run(context)),
                 job(|| hour_counter::run(member)),
             ],
-            V1 => vec![
-                job(|| poll::run(context)),
-                job(|| fence::run(context)),
-                job(|| drive_groups(context, term)),
-            ],
-            _ => vec![
+            false => vec![
                 job(|| lead(context, term)),
                 job(|| mover.run()),
                 job(|| sentinels::run(context, password)),
@@ -110,20 +102,19 @@ fn job<'a, F: Future<Output = ()> + Send + 'a>(begin: impl FnOnce() -> F) -> Box
 
 /// The leader starts its work again when these facts change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Era {
+struct Era {
     /// The number of terms that leaders had before a backup was restored.
     terms_before: u64,
-    version: u32,
     is_standby: bool,
 }
 
 impl Era {
     fn of(state: &pb::State) -> Era {
         let is_standby = codis_state::pairing::is_standby(state);
-        Era { terms_before: state.terms_before, version: state.version, is_standby }
+        Era { terms_before: state.terms_before, is_standby }
     }
 
-    /// Waits until a backup is restored, or the cluster version or the product's role changes.
+    /// Waits until a backup is restored, or the product's role changes.
     async fn ended(self, member: &impl Member) {
         loop {
             let applied = member.applied();

@@ -9,7 +9,6 @@ use codis_problems::{Problem, Reason};
 use codis_proto::admin::v1::{self as api, ServerFacts};
 use codis_proto::link::v1::Silence;
 use codis_proto::meta::v1 as pb;
-use codis_proto::meta::v1::DataLoss;
 use codis_service::names::Names;
 
 use super::error::OperationResult as Result;
@@ -155,7 +154,4 @@ pub trait Operations: Send + Sync + 'static {
 
     /// Events of the last hour that need no remedy, such as the restart of a master.
     fn news(&self) -> Vec<Problem>;
-
-    /// The losses of the last hour that a cluster version before 5 has kept out of the state.
-    fn unstored_losses(&self) -> Vec<DataLoss>;
 }

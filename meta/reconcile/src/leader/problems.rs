@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codis_problems::Problem;
-use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -45,9 +44,6 @@ pub(crate) struct ProblemList {
     problems: Mutex<BTreeMap<About, Problem>>,
     /// The latest event of each subject that is over, but that operators must hear of.
     news: Mutex<BTreeMap<About, (Instant, Problem)>>,
-    /// The latest loss of each group that a cluster version before 5 cannot store, with the run id
-    /// of its new master.
-    unstored: Mutex<BTreeMap<u32, (Instant, String, pb::DataLoss)>>,
 }
 
 impl ProblemList {
@@ -89,19 +85,6 @@ impl ProblemList {
         let mut news = self.news.lock();
         news.retain(|_, (at, _)| at.elapsed() < NEWS_FOR);
         news.values().map(|(_, problem)| problem.clone()).collect()
-    }
-
-    /// Returns whether the loss is new.
-    pub(crate) fn note_unstored(&self, run_id: &str, loss: pb::DataLoss) -> bool {
-        let noted = (Instant::now(), run_id.to_owned(), loss);
-        self.unstored.lock().insert(noted.2.group, noted).is_none_or(|known| known.1 != run_id)
-    }
-
-    /// The losses of the last [`NEWS_FOR`] that are not in the state.
-    pub(crate) fn unstored(&self) -> Vec<pb::DataLoss> {
-        let mut unstored = self.unstored.lock();
-        unstored.retain(|_, (at, ..)| at.elapsed() < NEWS_FOR);
-        unstored.values().map(|(.., loss)| loss.clone()).collect()
     }
 
     /// Removes the servers that are not `known`.

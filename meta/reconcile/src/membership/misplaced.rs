@@ -14,7 +14,6 @@ use std::time::Duration;
 use codis_problems::problem;
 use codis_proto::meta::v1 as pb;
 use codis_service::names::{Names, is_name};
-use codis_state::version::V5;
 use pb::command::Change;
 use tokio::time::sleep;
 
@@ -99,8 +98,13 @@ fn find(state: &pb::State, polled: &BTreeMap<String, Polled>, names: &Names) -> 
             }
         };
         let (address, run_id, group) = (address.clone(), run_id.to_owned(), Group::of(state, id)?);
-        (has_left && is_name(&own.address) && own.address != address && state.version >= V5)
-            .then(|| Misplaced { address, run_id, named_group, known_as: own.clone(), group })
+        (has_left && is_name(&own.address) && own.address != address).then(|| Misplaced {
+            address,
+            run_id,
+            named_group,
+            known_as: own.clone(),
+            group,
+        })
     };
     let spares = state.spares.keys().map(|address| (0, address));
     let addresses = servers().map(|(group, it)| (group, &it.address)).chain(spares);

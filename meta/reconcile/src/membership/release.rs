@@ -10,7 +10,7 @@ use codis_client::Value;
 use codis_conventions::library::original;
 use codis_conventions::reserved::{KEPT_KEYS, RESERVED_KEYS, StandbyLabel};
 use codis_conventions::text::count;
-use codis_problems::{Notes as _, problem};
+use codis_problems::{Notes as _, Reason, problem};
 use codis_proto::admin::v1::{self as api, ReleasedServer};
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
@@ -22,7 +22,7 @@ use crate::membership::take_over;
 use crate::moves::functions::{Library, library};
 use crate::redis::config_file::{DUE, NO_MASTER, REWRITTEN, STARTED_AS_REPLICA, hazard};
 use crate::redis::copies::{Copies, delete};
-use crate::redis::marks::{FORGET_V1, write_marks};
+use crate::redis::marks::{FORGET_OLD_MOVES, write_marks};
 use crate::redis::servers::{Kept, RedisServers};
 use crate::redis::settings::{
     LOGIN_USER, REPLACED, SUBSCRIBERS, forget_login, is_our_user, set, setting,
@@ -246,7 +246,7 @@ async fn clean(
         connection.calls(&[delete]).await?;
     }
     if copies.is_master {
-        write_marks(connection, &request(&["EVAL", FORGET_V1, "0"])).await?;
+        write_marks(connection, &request(&["EVAL", FORGET_OLD_MOVES, "0"])).await?;
         let script = request(&[&["EVAL", DELETE_KEYS, "0"][..], &RESERVED_KEYS].concat());
         let deleted = write_marks(connection, &script).await?.integer().unwrap_or(0);
         if deleted > 0 {
@@ -273,7 +273,11 @@ async fn remove_checks(connection: &mut Client, report: &mut ReleasedServer) -> 
                 // A full server, for example.
                 Some(Value::Error(reason)) => {
                     let server = &report.addr;
-                    report.note(problem!(ReleasedKeepsChecks { server, library, reason }));
+                    report.note(problem!(ReleasedKeepsChecks {
+                        server,
+                        library,
+                        reason: Reason::quote(reason)
+                    }));
                 }
                 _ => report.changes.push(format!("removed the checks from the library {library}")),
             }

@@ -87,7 +87,7 @@ mod tests {
         let away =
             |address: &str| Trouble::Away { address: address.into(), why: Reason::quote("late") };
         let refused = |address: &str| {
-            let (what, why) = ("EVAL".into(), "LOADING".into());
+            let (what, why) = (Reason::quote("EVAL"), "LOADING".into());
             Trouble::Refused { address: address.into(), what, why }
         };
         let absent = Absent::default();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use codis_problems::{Problem, Reason, problem, texts};
 use codis_proto::admin::v1 as api;
+use codis_state::reasons::text_of;
 use parking_lot::Mutex;
 
 use super::verdicts::Verdicts;
@@ -100,7 +101,7 @@ impl Board {
     }
 
     pub(super) fn doing(&self, group: u32, doing: &Reason) {
-        self.with(group, |source| source.shown.doing = doing.to_string());
+        self.with(group, |source| source.shown.doing_code = Some(doing.clone().into()));
     }
 
     /// An attempt to move slots of the group begins.
@@ -119,9 +120,9 @@ impl Board {
         });
     }
 
-    /// Why the group's moves wait; empty if they do not.
-    pub(super) fn trouble(&self, group: u32, trouble: &str) {
-        self.with(group, |source| trouble.clone_into(&mut source.shown.trouble));
+    /// Why the group's moves wait.
+    pub(super) fn trouble(&self, group: u32, trouble: &Reason) {
+        self.with(group, |source| source.shown.trouble_code = Some(trouble.clone().into()));
     }
 
     /// Why a group keeps the old copies of moved keys; `None` if nothing is wrong.
@@ -206,7 +207,7 @@ impl Board {
         let source = figures.sources.entry(group).or_default();
         if step.keys > 0 {
             // Keys move again, so the problem is over.
-            source.shown.trouble.clear();
+            source.shown.trouble_code = None;
         }
         if step.keys > 0 || step.bytes > 0 {
             source.progressed = source.progressed.map(|_| now);
@@ -272,13 +273,13 @@ fn note(all: &mut BTreeMap<u32, Problem>, group: u32, why: Option<Problem>) {
 impl Source {
     /// Why the move takes longer than its data explains.
     fn delays(&self, now: Duration) -> impl Iterator<Item = Problem> {
-        let (group, step) = (self.shown.gid, &self.shown.doing);
+        let (group, step) = (self.shown.gid, &self.shown.doing_code);
         let restarted = self.restarts.as_ref();
         let restarted =
             restarted.map(|(count, reason)| problem!(MoveRestarted { group, count, reason }));
         let still = self.progressed.map(|at| now.saturating_sub(at));
         // A known reason is reported already.
-        let still = still.filter(|still| *still >= STILL && self.shown.trouble.is_empty());
+        let still = still.filter(|still| *still >= STILL && self.shown.trouble_code.is_none());
         let still =
             still.map(|it| problem!(MoveStandsStill { group, seconds: it.as_secs(), step }));
         restarted.into_iter().chain(still)
@@ -294,9 +295,11 @@ impl Source {
     fn show(&mut self, now: Duration) -> api::MoveSource {
         self.forget(now);
         let steps = || self.recent.iter().map(|(_, step)| step);
-        let (group, reason) = (self.shown.gid, &self.shown.trouble);
+        let (group, reason) = (self.shown.gid, self.shown.trouble_code.as_ref());
         api::MoveSource {
-            problem: (!reason.is_empty()).then(|| problem!(SourceWaits { group, reason })),
+            doing: text_of(self.shown.doing_code.as_ref()),
+            trouble: text_of(reason),
+            problem: reason.map(|reason| problem!(SourceWaits { group, reason })),
             keys_a_second: steps().map(|step| step.keys).sum(),
             bytes_a_second: steps().map(|step| step.bytes).sum(),
             longest_step_us: micros(steps().map(|step| step.took).max().unwrap_or_default()),
@@ -365,7 +368,7 @@ mod tests {
         assert_eq!((source.keys_moved, source.keys_a_second, source.bytes_a_second), (30, 20, 200));
         assert_eq!((source.longest_step_us, source.batch_keys), (3000, 64));
         assert_eq!(board.show(ms(9000)).sources[0].keys_a_second, 0);
-        board.trouble(7, "no room");
+        board.trouble(7, &Reason::quote("no room"));
         board.step(7, ms(9000), StepResult::default(), 64);
         assert_eq!(board.show(ms(9000)).sources[0].trouble, "no room");
         board.step(7, ms(9000), StepResult { keys: 1, ..StepResult::default() }, 64);

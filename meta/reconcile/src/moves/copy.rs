@@ -30,7 +30,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use codis_state::version::V4;
 use futures_util::future::{join, join_all};
 
 use super::big::{Mirror, known};
@@ -89,8 +88,6 @@ pub(super) struct Copying<'p, 'm, M, S, N: Net> {
     keys: Keys,
     /// The keys that will expire, if the source announces that.
     expiries: Option<Expiries>,
-    /// All proxies know the mark of a handover. Older ones would pass it on to their clients.
-    marks_handover: bool,
     /// Large keys, which are copied in pieces.
     large: BTreeMap<Named, Mirror>,
     /// Large keys whose copies start over, and which have not been measured yet.
@@ -157,7 +154,6 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let ranks = Memory::read(&info).ranks;
         let followed = (follower.offset(), ranks);
         let expiries = Expiries::of(&mut source).await?;
-        let marks_handover = mover.member.read_stale(|state| state.version >= V4).await?;
         let mut snapshot =
             mover.snapshot((plan, &destinations, &walk), &mut source, followed).await?;
         if let Some(snapshot) = &mut snapshot {
@@ -180,7 +176,6 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
             found: 0,
             keys: Keys::default(),
             expiries,
-            marks_handover,
             large: BTreeMap::new(),
             given_up: BTreeSet::new(),
             expiring: BTreeSet::new(),

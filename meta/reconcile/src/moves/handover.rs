@@ -51,7 +51,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         self.bring_functions().await?;
         let (source, began) = (self.plan.source.group, self.mover.net.now());
         self.mover.board.doing(source, &reason!(AtBarrier {}));
-        let epoch = self.mover.advance_to(SlotStep::Prepare, &targets, "").await?;
+        let epoch = self.mover.advance_to(SlotStep::Prepare, &targets, None).await?;
         let Some(epoch) = epoch else { return Ok(false) };
         let slots: BTreeSet<u32> = targets.keys().copied().collect();
         let trouble = match self.at_barrier(&slots, epoch, began).await {
@@ -67,8 +67,8 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         };
         self.hurry(Duration::MAX);
         tracing::warn!("{} slots do not move yet: {trouble}", slots.len());
-        let reason = trouble.to_string();
-        if self.mover.advance(&slots, SlotStep::RollBack, epoch, &reason).await?.is_none() {
+        let reason = Reason::from(&trouble);
+        if self.mover.advance(&slots, SlotStep::RollBack, epoch, Some(&reason)).await?.is_none() {
             // One of the moves was cancelled. The others are still at the barrier.
             return Err(Trouble::Stale);
         }

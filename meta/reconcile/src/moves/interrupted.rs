@@ -9,7 +9,6 @@ use codis_client::{Net, Value, request};
 use codis_conventions::reserved::MARK_KEY;
 use codis_proto::meta::v1 as pb;
 use codis_state::limits::SLOT_COUNT;
-use codis_state::version::V6;
 use codis_state::{identity, recovery};
 use pb::command::Change;
 
@@ -36,8 +35,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// The masters that this leader has yet to ask, once no slot is in doubt.
     pub(super) async fn unasked(&self) -> Result<Vec<GroupMaster>, Lost> {
         let masters = |state: &pb::State| {
-            let restored = state.restored.as_ref().filter(|_| state.version >= V6);
-            restored.filter(|restored| restored.in_doubt.is_empty())?;
+            state.restored.as_ref().filter(|restored| restored.in_doubt.is_empty())?;
             let twins = identity::twins(state);
             let places = state.groups.values().filter_map(|it| plan::place(state, it, &twins));
             Some(Vec::from_iter(places))

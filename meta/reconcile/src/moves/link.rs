@@ -61,8 +61,6 @@ pub(super) struct Hosts {
     hosts: Mutex<BTreeMap<String, Arc<Host>>>,
     /// How many connections have got unique names.
     numbered: AtomicU64,
-    /// The servers are marked in the format of cluster version 1.
-    pub(super) is_v1: bool,
 }
 
 impl Hosts {
@@ -130,7 +128,7 @@ pub(super) async fn open<N: Net>(
         let number = hosts.numbered.fetch_add(1, Ordering::Relaxed);
         link.find_by_name(&format!("{name}:{number}")).await?;
     }
-    link.raise((!hosts.is_v1).then(|| secret_of(password)).as_deref(), term).await?;
+    link.raise(&secret_of(password), term).await?;
     link.tidy(term).await?;
     Ok(link)
 }
@@ -178,7 +176,9 @@ pub(super) async fn log_in<N: Net>(
     connected.map_err(|error| match error {
         ConnectError::Timeout => Trouble::Away { address, why: reason!(ConnectTimeout {}) },
         ConnectError::Lost(error) => Trouble::Away { address, why: Reason::from(&error) },
-        ConnectError::Refused(why) => Trouble::Refused { address, what: "AUTH".to_owned(), why },
+        ConnectError::Refused(why) => {
+            Trouble::Refused { address, what: Reason::quote("AUTH"), why }
+        }
     })
 }
 
@@ -252,7 +252,7 @@ impl<C: Connection> Link<C> {
         password: &str,
     ) -> Result<(), Trouble> {
         let secret = secret_of(password);
-        let copy = self.copies(Some(&secret)).await?.fence();
+        let copy = self.copies(&secret).await?.fence();
         let fence = self.text(&["GET", FENCE_KEY]).await?;
         match copy.with_key(Fence::parse(FENCE_KEY, &fence, &secret), &self.run_id) {
             fence if fence.run != self.run_id => {}
@@ -275,13 +275,13 @@ impl<C: Connection> Link<C> {
     }
 
     /// The copies of the server's marks, which eviction and flushes do not remove.
-    async fn copies(&mut self, secret: Option<&str>) -> Result<Copies, Trouble> {
+    async fn copies(&mut self, secret: &str) -> Result<Copies, Trouble> {
         let users = self.ask(vec![(0, Copies::question())], CALL_MAX).await?.pop();
         Ok(Copies::of_run(users.unwrap_or(Value::Nil), &self.run_id, secret))
     }
 
     /// Raises the mark on the server. Fails if a higher one is there.
-    async fn raise(&mut self, secret: Option<&str>, term: u64) -> Result<(), Trouble> {
+    async fn raise(&mut self, secret: &str, term: u64) -> Result<(), Trouble> {
         let mut copies = self.copies(secret).await?;
         let requests = copies.raise(MOVER_KEY, term);
         if !requests.is_empty() {
@@ -336,7 +336,8 @@ impl<C: Connection> Link<C> {
     /// Asks what the server can do. Refuses one that lacks a command needed for moves.
     pub(super) async fn abilities(&mut self) -> Result<Abilities, Trouble> {
         let answer = self.all_well(vec![Abilities::question()]).await?.pop();
-        Abilities::read(answer).map_err(|command| unfit!(self, CommandMissing { command }))
+        Abilities::read(answer)
+            .map_err(|command| unfit!(self, CommandMissing { command: Reason::quote(command) }))
     }
 
     /// The connections on the server that belong to leaders before `term`.
@@ -524,15 +525,21 @@ impl<C: Connection> Link<C> {
 
     /// Reports a reply that the command never has.
     pub(super) fn unlike_redis(&self, command: &str) -> Trouble {
-        unfit!(self, UnlikeRedis { command })
+        unfit!(self, UnlikeRedis { command: Reason::quote(command) })
     }
 
     pub(super) fn refused(&self, what: &str, why: &str) -> Trouble {
         Trouble::Refused {
             address: self.address.clone(),
-            what: what.to_owned(),
+            what: Reason::quote(what),
             why: why.to_owned(),
         }
+    }
+
+    /// Reports that a target has refused the copy of a key.
+    pub(super) fn refused_copy(&self, key: &[u8], why: &str) -> Trouble {
+        let what = codis_problems::reason!(CopyOfKey { key: super::names::shown(key) });
+        Trouble::Refused { address: self.address.clone(), what, why: why.to_owned() }
     }
 }
 

@@ -13,7 +13,6 @@ use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
 use codis_state::script_keys::{guards_copies, may_have_misplaced};
-use codis_state::version::V6;
 use codis_state::{identity, sweeps};
 use pb::command::Change;
 use pb::slot_action::Phase;
@@ -139,9 +138,6 @@ impl Misplaced {
 /// The slots of other groups whose keys on a group count as written by scripts: the group has swept
 /// them, or it runs scripts that use keys of other servers.
 pub(super) fn slots_of_scripts(state: &pb::State, group: u32) -> BTreeSet<u32> {
-    if state.version < V6 {
-        return BTreeSet::new();
-    }
     if !may_have_misplaced(state) || !groups_with_slots(state).contains(&group) {
         return sweeps::undone(state, group, 0).map(|(slot, _)| slot).collect();
     }

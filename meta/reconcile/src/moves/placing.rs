@@ -8,6 +8,7 @@
 
 use codis_problems::{Reason, reason};
 use codis_service::backoff::Backoff;
+use codis_state::reasons::is_stored;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -89,8 +90,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             };
             if placing.barrier != 0 {
                 // Another leader began this barrier.
-                let reason = &reason!(BarrierInterrupted {}).to_string();
-                self.advance_placing(&placing, StepResult::RollBack, placing.barrier, reason)
+                let reason = &reason!(BarrierInterrupted {});
+                self.advance_placing(&placing, StepResult::RollBack, placing.barrier, Some(reason))
                     .await?;
                 continue;
             }
@@ -145,7 +146,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Ok::<_, Lost>(newest.is_some_and(|newest| newest.change == placing.change))
         };
         if !holds().await?
-            || self.advance_placing(placing, StepResult::Copy, 0, "").await?.is_none()
+            || self.advance_placing(placing, StepResult::Copy, 0, None).await?.is_none()
             || !holds().await?
         {
             return Err(Trouble::Stale);
@@ -284,7 +285,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         copies: &mut [Copying<'_, '_, M, S, N>],
     ) -> Result<(), Trouble> {
         let began = self.net.now();
-        let epoch = self.advance_placing(placing, StepResult::Prepare, 0, "").await?;
+        let epoch = self.advance_placing(placing, StepResult::Prepare, 0, None).await?;
         let epoch = epoch.ok_or(Trouble::Stale)?;
         let trouble = match self.at_placing_barrier(placing, copies, epoch, began).await {
             Ok(()) => {
@@ -298,7 +299,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             Err(trouble) => trouble,
         };
         copies.iter_mut().for_each(|copying| copying.hurry(Duration::MAX));
-        self.advance_placing(placing, StepResult::RollBack, epoch, &trouble.to_string()).await?;
+        self.advance_placing(placing, StepResult::RollBack, epoch, Some(&Reason::from(&trouble)))
+            .await?;
         Err(trouble)
     }
 
@@ -338,9 +340,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let done = pb::PlacementAdvance {
             step: StepResult::Done.into(),
             phase_epoch: epoch,
-            reason: String::new(),
             rules: placing.rules.clone(),
             receipts: latest(receipts)?,
+            ..pb::PlacementAdvance::default()
         };
         let outcome = self.member.step(Change::PlacementAdvance(done), 0).await?;
         outcome.map(drop).map_err(|_| Trouble::Stale)
@@ -348,12 +350,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 
     /// Records why the rules are not in force yet.
     pub(super) async fn note_placing(&self, reason: &Reason) -> Result<(), Lost> {
-        let reason = &reason.to_string();
         let placing = self.member.read_linearizable(Placing::of).await?;
-        let kept = codis_state::reason(reason);
-        if let Some(placing) = placing.filter(|placing| placing.failure != kept) {
-            tracing::warn!("placement rules are not in force yet: {kept}");
-            self.advance_placing(&placing, StepResult::Note, placing.barrier, reason).await?;
+        if let Some(placing) =
+            placing.filter(|placing| !is_stored(placing.failure.as_ref(), Some(reason)))
+        {
+            tracing::warn!("placement rules are not in force yet: {reason}");
+            self.advance_placing(&placing, StepResult::Note, placing.barrier, Some(reason)).await?;
         }
         Ok(())
     }
@@ -365,14 +367,14 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         placing: &Placing,
         step: StepResult,
         phase_epoch: u64,
-        reason: &str,
+        reason: Option<&Reason>,
     ) -> Result<Option<u64>, Lost> {
         let change = pb::PlacementAdvance {
             step: step.into(),
             phase_epoch,
-            reason: reason.to_owned(),
+            reason_code: reason.cloned().map(Into::into),
             rules: placing.rules.clone(),
-            receipts: Vec::new(),
+            ..pb::PlacementAdvance::default()
         };
         let outcome = self.member.step(Change::PlacementAdvance(change), 0).await?;
         Ok(outcome.ok().map(|outcome| outcome.epoch))

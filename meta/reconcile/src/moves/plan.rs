@@ -11,7 +11,6 @@ use codis_state::operations::{self, Scope, Wanted};
 use codis_state::placement::Placement;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
 use codis_state::settings::{self, Setting};
-use codis_state::version::V6;
 use codis_state::{actions, eviction, recovery};
 use pb::slot_action;
 
@@ -311,7 +310,7 @@ pub(super) struct Placing {
     /// It must wait, because slots are moving or have left keys behind.
     pub(super) waits: bool,
     /// The last recorded failure.
-    pub(super) failure: String,
+    pub(super) failure: Option<codis_problems::Phrase>,
     /// `script_keys` lets scripts use keys of other servers.
     pub(super) is_lenient: bool,
 }
@@ -364,9 +363,8 @@ impl Placing {
             copying: !matches!(next.phase, Some(Phase::Pending(_))),
             waits: has_to_wait(state, Wanted::Rules),
             has_doubts: !recovery::in_doubt(state).is_empty(),
-            failure: next.failure.clone(),
-            is_lenient: state.version >= V6
-                && settings::text(state, Setting::ScriptKeys) != "refuse",
+            failure: next.failure_code.clone(),
+            is_lenient: settings::text(state, Setting::ScriptKeys) != "refuse",
             change,
         })
     }
@@ -403,7 +401,7 @@ fn all_moves(state: &pb::State) -> Vec<SlotMove> {
             phase: match action.phase.as_ref()? {
                 slot_action::Phase::Pending(_) | slot_action::Phase::Copying(_) => Phase::Pending,
                 slot_action::Phase::Preparing(barrier) => Phase::Preparing(barrier.epoch),
-                // See `v1`.
+                // See `migration`.
                 slot_action::Phase::Migrating(_) => return None,
             },
             copying: !matches!(action.phase, Some(slot_action::Phase::Pending(_))),

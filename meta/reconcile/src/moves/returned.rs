@@ -14,7 +14,6 @@ use codis_conventions::reserved::SWEPT_KEY;
 use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::script_keys::tolerates_misplaced;
-use codis_state::version::{V4, V6};
 use codis_state::{actions, identity, sweeps};
 use pb::command::Change;
 
@@ -177,10 +176,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         link: &mut Link<N::Connection>,
     ) -> Result<u64, Trouble> {
         let group = plan.source.group;
-        let needed = if plan.past.is_some() { V6 } else { V4 };
-        let last =
-            move |state: &pb::State| (state.version >= needed).then(|| last_sweep(state, group));
-        let Some(last) = self.member.read_stale(last).await? else { return Ok(0) };
+        let last = self.member.read_stale(move |state| last_sweep(state, group)).await?;
         // The index also exceeds the numbers of sweeps that the state has forgotten.
         let number = self.member.applied().max(last + 1);
         mark(link, last, (number, None)).await.map(|_| number)

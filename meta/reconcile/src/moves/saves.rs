@@ -202,7 +202,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 // Another child process is running.
                 Some(Value::Error(why))
                     if why.contains("in progress") || why.contains("BGSAVE SCHEDULE") => {}
-                Some(Value::Error(why)) => return Err(unfit!(link, CannotSave { reason: why })),
+                Some(Value::Error(why)) => {
+                    return Err(unfit!(
+                        link,
+                        CannotSave { reason: codis_problems::Reason::quote(why) }
+                    ));
+                }
                 _ => self.saves.with(&link.run_id, |save| save.running = Some(asked)),
             }
         }

@@ -4,7 +4,7 @@ use codis_conventions::shell::word;
 use std::time::Duration;
 
 use codis_conventions::info::Replication;
-use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS, WAIT_KEY};
+use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS};
 use codis_proto::meta::v1 as pb;
 use codis_state::maintenance;
 use codis_state::own_replicas;
@@ -127,9 +127,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 
     /// Makes a write, so that the next WAIT covers all earlier writes of any connection.
     pub(super) fn marker(&self) -> Request {
-        // Proxies of cluster version 1 do not hide the other key from clients.
-        let key = if self.hosts.is_v1 { WAIT_KEY } else { ACKS_KEY };
-        request(&["EVAL", COUNT_ACKS, "1", key])
+        request(&["EVAL", COUNT_ACKS, "1", ACKS_KEY])
     }
 
     async fn settle_there(

@@ -2,6 +2,7 @@
 
 use codis_problems::{Reason, reason};
 use codis_service::backoff::Backoff;
+use codis_state::reasons::is_stored;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -68,9 +69,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 by_epoch.entry(epoch).or_default().insert(one.slot);
             }
         }
-        let reason = &reason!(HandoverInterrupted {}).to_string();
+        let reason = &reason!(HandoverInterrupted {});
         for (epoch, slots) in &by_epoch {
-            self.advance(slots, SlotStep::RollBack, *epoch, reason).await?;
+            self.advance(slots, SlotStep::RollBack, *epoch, Some(reason)).await?;
         }
         Ok(!by_epoch.is_empty())
     }
@@ -158,15 +159,15 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 
     /// Records why slots do not move, and lets them rest.
     pub(super) async fn put_off(&self, slots: &[SlotMove], reason: &Reason) -> Result<(), Lost> {
-        let (now, reason) = (self.net.now(), &reason.to_string());
+        let now = self.net.now();
         slots.iter().for_each(|one| self.admission.failed(one, now));
         if let Some(one) = slots.first() {
             self.board.trouble(one.source, reason);
         }
-        let (chosen, kept) = (slots.to_vec(), codis_state::reason(reason));
+        let (chosen, kept) = (slots.to_vec(), reason.clone());
         let is_news = move |state: &pb::State, one: &SlotMove| {
             let action = state.slots[one.slot as usize].action.as_ref();
-            action.is_some_and(|action| action.failure != kept)
+            action.is_some_and(|action| !is_stored(action.failure_code.as_ref(), Some(&kept)))
         };
         let news = move |state: &pb::State| {
             let news = chosen.iter().filter(|one| is_news(state, one));
@@ -175,7 +176,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let news = self.member.read_stale(news).await?;
         if !news.is_empty() {
             tracing::warn!("{} slots cannot move yet: {reason}", news.len());
-            self.advance(&news, SlotStep::Note, 0, reason).await?;
+            self.advance(&news, SlotStep::Note, 0, Some(reason)).await?;
         }
         Ok(())
     }
@@ -189,10 +190,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     ) -> Result<(), Lost> {
         let Some(one) = slots.first() else { return Ok(()) };
         let (seconds, group) = (silence.as_secs(), one.target);
-        let reason = reason!(GivenUp { reason: trouble, seconds, group }).to_string();
+        let reason = reason!(GivenUp { reason: trouble, seconds, group });
         tracing::warn!("the move of {} slots is given up: {reason}", slots.len());
         let targets = slots.iter().map(|one| (one.slot, one.target)).collect();
-        self.advance_to(SlotStep::GiveUp, &targets, &reason).await?;
+        self.advance_to(SlotStep::GiveUp, &targets, Some(&reason)).await?;
         Ok(())
     }
 
@@ -220,13 +221,13 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         slots: &BTreeSet<u32>,
         step: SlotStep,
         phase_epoch: u64,
-        reason: &str,
+        reason: Option<&Reason>,
     ) -> Result<Option<u64>, Lost> {
         let change = pb::SlotActionAdvance {
             slots: slots.iter().copied().collect(),
             step: step.into(),
             phase_epoch,
-            reason: reason.to_owned(),
+            reason_code: reason.cloned().map(Into::into),
             ..pb::SlotActionAdvance::default()
         };
         let outcome = self.member.step(Change::SlotActionAdvance(change), 0).await?;
@@ -238,15 +239,15 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         &self,
         step: SlotStep,
         targets: &BTreeMap<u32, u32>,
-        reason: &str,
+        reason: Option<&Reason>,
     ) -> Result<Option<u64>, Lost> {
         let change = pb::SlotActionAdvance {
             slots: targets.keys().copied().collect(),
             step: step.into(),
             phase_epoch: 0,
-            reason: reason.to_owned(),
+            reason_code: reason.cloned().map(Into::into),
             targets: targets.values().copied().collect(),
-            receipts: Vec::new(),
+            ..pb::SlotActionAdvance::default()
         };
         let outcome = self.member.step(Change::SlotActionAdvance(change), 0).await?;
         Ok(outcome.ok().map(|outcome| outcome.epoch))

@@ -67,7 +67,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             }
         }
         let targets: BTreeMap<u32, u32> = ready.iter().map(|one| (one.slot, one.target)).collect();
-        if !targets.is_empty() && self.advance_to(SlotStep::Copy, &targets, "").await?.is_none() {
+        if !targets.is_empty() && self.advance_to(SlotStep::Copy, &targets, None).await?.is_none() {
             // Paused, cancelled, replaced or promoted meanwhile.
             return Err(Trouble::Stale);
         }
@@ -188,8 +188,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let mut source = self.open(&plan.source).await?;
         let mut link = self.open(target).await?;
         source.refuse_same_server(&mut link).await?;
-        // Nothing is converted by MIGRATE, or for the servers of Codis 3.2.
-        if source.release != link.release && (self.hosts.is_v1 || !link.abilities.restores_usage) {
+        // Nothing is converted for the servers of Codis 3.2.
+        if source.release != link.release && !link.abilities.restores_usage {
             Self::try_dump(&mut source, &mut link).await?;
         }
         self.bring_functions(&mut source, &mut link, target.group).await

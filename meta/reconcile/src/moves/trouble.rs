@@ -3,7 +3,7 @@
 use crate::leader::member::Lost;
 use crate::server::ServerError;
 use codis_conventions::server_errors::Condition;
-use codis_problems::{Reason, reason};
+use codis_problems::{Reason, ToReason, reason};
 
 /// Makes a [`Trouble::Unfit`] for the server of a link. It adds the argument `server`.
 macro_rules! unfit {
@@ -37,7 +37,7 @@ pub(super) enum Trouble {
         /// The server's address.
         address: String,
         /// The command.
-        what: String,
+        what: Reason,
         /// The server's error text.
         why: String,
     },
@@ -74,13 +74,19 @@ impl From<&Trouble> for Reason {
             Trouble::Stale => reason!(PlanChanged {}),
             Trouble::Untracked(server) => reason!(Untracked { server }),
             Trouble::Away { address: server, why: reason } => reason!(Silent { server, reason }),
-            Trouble::Refused { address: server, what: command, why: reason } => {
-                reason!(Refused { server, command, reason })
+            Trouble::Refused { address: server, what: command, why } => {
+                reason!(Refused { server, command, reason: Reason::quote(why) })
             }
             Trouble::Unfit(reason) | Trouble::Full(reason) | Trouble::Restart(reason) => {
                 reason.clone()
             }
         }
+    }
+}
+
+impl ToReason for Trouble {
+    fn to_reason(&self) -> Reason {
+        self.into()
     }
 }
 

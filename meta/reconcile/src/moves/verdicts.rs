@@ -9,7 +9,7 @@ use codis_problems::{Reason, reason};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::actions::has_copies_at;
-use codis_state::version;
+use codis_state::reasons::text_of;
 
 /// Whether the keys of old copies survive at their owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,23 +87,25 @@ impl Verdicts {
         let mut add = |(from, to), slot, receipt| {
             let (reason, lost) = match self.safety((from, to), slot, receipt) {
                 Safety::Safe => return,
-                Safety::Pending(reason) => (reason.to_string(), false),
-                Safety::Lost(reason) => (reason.to_string(), true),
+                Safety::Pending(reason) => (reason, false),
+                Safety::Lost(reason) => (reason, true),
             };
-            let same =
-                |it: &&mut api::UnsafeMove| (it.from, it.to, &it.reason) == (from, to, &reason);
+            let reason_code = Some(reason.into());
+            let same = |it: &&mut api::UnsafeMove| {
+                (it.from, it.to, &it.reason_code) == (from, to, &reason_code)
+            };
             match all.iter_mut().find(same) {
                 Some(same) => same.slots.extend(slot),
                 None => {
-                    let slots = slot.into_iter().collect();
-                    all.push(api::UnsafeMove { from, to, slots, reason, lost });
+                    let (slots, reason) =
+                        (slot.into_iter().collect(), text_of(reason_code.as_ref()));
+                    all.push(api::UnsafeMove { from, to, slots, reason, reason_code, lost });
                 }
             }
         };
         // Without a receipt, the copies are of a move that was cancelled.
-        let has_receipts = state.version >= version::V3;
         for (number, slot) in (0..).zip(&state.slots) {
-            if slot.receipt.is_some() || !has_receipts {
+            if slot.receipt.is_some() {
                 for holder in slot.leftovers_at.iter().filter(|at| !has_copies_at(slot, **at)) {
                     add((*holder, slot.group), Some(number), slot.receipt.as_ref());
                 }
@@ -133,7 +135,7 @@ mod tests {
         let slot =
             |receipt| pb::Slot { group: 2, leftovers_at: vec![1], receipt, ..Default::default() };
         let slots = vec![slot(Some(receipt(offset))), slot(None)];
-        pb::State { version: version::V3, slots, ..Default::default() }
+        pb::State { slots, ..Default::default() }
     }
 
     fn verdict(safety: Option<Safety>) -> Vec<CopyVerdict> {

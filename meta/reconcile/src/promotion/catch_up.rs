@@ -22,7 +22,7 @@ use crate::timeouts::Wait;
 pub(super) enum Stream {
     Flowing,
     Stopped,
-    /// The server or the cluster version is too old for that, or this is a failover.
+    /// The server is too old for that, or this is a failover.
     Unstoppable,
 }
 

@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 #[derive(Debug, Default)]
 pub(super) struct Left {
     /// Servers that the operator must look after, with the reasons.
-    pub(super) not_following: BTreeMap<String, String>,
+    pub(super) not_following: BTreeMap<String, codis_problems::Phrase>,
     /// Servers that did not answer. They will be made to follow when they are back.
     pub(super) absent: Vec<String>,
 }
@@ -105,7 +105,7 @@ pub(super) async fn all<M: Member, S: Masters>(
             Ok(()) => {}
             Err(Objection::Wait(_)) => left.absent.push(server.address.clone()),
             Err(Objection::Refuse(why)) => {
-                left.not_following.insert(server.address.clone(), why.to_string());
+                left.not_following.insert(server.address.clone(), why.into());
             }
         }
     }

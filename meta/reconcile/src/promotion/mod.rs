@@ -62,12 +62,9 @@ use std::time::Duration;
 
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
-use codis_raft::node::unix_ms;
-use codis_state::version::{V5, V6};
 use futures_util::FutureExt as _;
 use futures_util::future::OptionFuture;
 use pb::command::Change;
-use pb::data_loss::{Cause, Extent};
 use pb::promotion::Phase;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -131,8 +128,7 @@ impl Attempt {
             without_movers: false,
             has_previous: !view.is_failover,
             donor_steps: 0,
-            // A leader of an older release would not resume it.
-            stream: match view.is_failover || view.servers.version < V6 {
+            stream: match view.is_failover {
                 true => Stream::Unstoppable,
                 false => Stream::Flowing,
             },
@@ -411,20 +407,9 @@ async fn name_target<M: Member, S: Masters>(
     let (is_named, inspected) = tokio::join!(advance(context, last, view.state_epoch), inspected);
     if is_named? {
         attempt.inspected = inspected.unwrap_or_default();
-        let View { group, target, previous, servers, .. } = view;
+        let View { group, target, previous, .. } = view;
         context.problems.set(About::Unprotected(target.clone()), None);
         context.problems.set(About::Link(target.clone()), None);
-        if servers.version < V5
-            && is_unchecked
-            && after == 0
-            && keys.is_some_and(|it| it.before > 0)
-        {
-            let (cause, extent) = (Cause::Failover.into(), Extent::All.into());
-            let (server, successor, unix_ms) = (previous.clone(), target.clone(), unix_ms());
-            let loss = pb::DataLoss { group, unix_ms, cause, extent, keys, ..Default::default() };
-            let run_id = admission.seen().stored_run_id();
-            context.problems.note_unstored(run_id, pb::DataLoss { server, successor, ..loss });
-        }
         let ms = attempt.began.elapsed().as_millis();
         tracing::info!("{target} serves group {group} in place of {previous}, after {ms} ms");
     }
@@ -456,7 +441,12 @@ async fn abort<M: Member, S: Masters>(
 ) -> Result<(), Lost> {
     let View { group, epoch, target, previous, .. } = view;
     tracing::warn!("the promotion of {target} in group {group} is aborted: {reason}");
-    let change = pb::GroupPromoteAbort { group: *group, epoch: *epoch, reason: reason.to_string() };
+    let change = pb::GroupPromoteAbort {
+        group: *group,
+        epoch: *epoch,
+        reason_code: Some(reason.clone().into()),
+        ..Default::default()
+    };
     // Another leader may have stopped the stream.
     let resumed = async {
         if !view.is_failover {
@@ -539,7 +529,13 @@ async fn finished<M: Member, S: Masters>(
     // step below fails too.
     let _ = poll::now(context).await;
     let (group, epoch) = (view.group, view.epoch);
-    let change = pb::GroupPromoteFinish { group, epoch, not_following, absent };
+    let change = pb::GroupPromoteFinish {
+        group,
+        epoch,
+        not_following_code: not_following,
+        absent,
+        ..Default::default()
+    };
     // Refused if another leader has already done so.
     let _ = context.member.step(Change::GroupPromoteFinish(change), 0).await?;
     Ok(())

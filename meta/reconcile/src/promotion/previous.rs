@@ -99,7 +99,7 @@ async fn may_have_confirmed<M, S: Masters>(
     replica: &str,
 ) -> bool {
     let run = view.compared.get(replica);
-    // The choice has assumed the worst of it. Before cluster version 6, no replica is recorded.
+    // The choice has assumed the worst of it.
     if run.is_none() && !view.compared.is_empty() {
         return false;
     }

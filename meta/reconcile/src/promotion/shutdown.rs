@@ -13,9 +13,6 @@
 //!
 //! Otherwise the promotion is aborted, which has changed no replica yet. A master that has exited
 //! is then replaced like any dead one, and a master whose shutdown was aborted stays.
-//!
-//! Proxies of release 0.2 read only the fence's key. One that has lost the metadata group can write
-//! again after a `SHUTDOWN ABORT`, until the master is fenced like any that was replaced.
 
 use codis_problems::{Reason, reason};
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
-use codis_state::compatibility::Compatibility;
 use codis_state::promotion::fenced_groups;
 use pb::promotion::Phase;
 
@@ -46,10 +45,6 @@ pub(super) struct View {
     pub(super) shutdown: bool,
     /// Nobody has accepted that the target evicts keys as the master.
     must_fit: bool,
-    /// The target must not expire keys early.
-    guards_clocks: bool,
-    /// The replicas that writes need must be able to follow the target.
-    guards_replicas: bool,
     /// The epoch of the whole state.
     pub(super) state_epoch: u64,
 }
@@ -82,8 +77,6 @@ impl View {
             compared: promotion.failover.iter().flat_map(|it| it.compared.clone()).collect(),
             shutdown: promotion.failover.as_ref().is_some_and(|failover| failover.shutdown),
             must_fit: risks::must_fit_successor(state, id),
-            guards_clocks: Compatibility::of(state).guards_clocks(),
-            guards_replicas: Compatibility::of(state).guards_needed_replicas(),
             state_epoch: state.epoch,
         })
     }
@@ -145,8 +138,7 @@ impl View {
         master: &Observation,
         target: &Observation,
     ) -> Result<(), Reason> {
-        let is_guarded = self.guards_clocks && !master.is_stopping();
-        let Some(ahead_ms) = target.clock_ahead_of(master).filter(|_| is_guarded) else {
+        let Some(ahead_ms) = target.clock_ahead_of(master).filter(|_| !master.is_stopping()) else {
             return Ok(());
         };
         let seconds = (ahead_ms + 500) / 1000;
@@ -174,7 +166,7 @@ impl View {
         let follow = follow.chain([can_follow(master, target)]);
         let (able, unable): (Vec<bool>, Vec<bool>) = follow.partition(|can| *can);
         let is_short = !unable.is_empty() && (able.len() as u64) < needed;
-        match self.guards_replicas && !master.is_stopping() && is_short {
+        match !master.is_stopping() && is_short {
             true => Err(reason!(SuccessorTooNew { server: self.target, needed })),
             false => Ok(()),
         }

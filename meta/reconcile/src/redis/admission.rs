@@ -17,15 +17,12 @@
 //! a host name is given to another machine, or a container gets the address of one that is gone.
 //! Proxies and the leader recognize such a server by its own data. It refuses the replicas, whose
 //! password has the id of their group.
-//!
-//! Cluster version 1 has none of this: every master counts as admitted.
 
 use codis_client::good;
 use codis_conventions::info::{Info, Replication};
 use codis_conventions::reserved::{FENCE_KEY, TICK_KEY};
 use codis_conventions::server_errors::Condition;
 use codis_problems::{Reason, reason};
-use codis_state::version::V4;
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
@@ -45,7 +42,7 @@ use crate::redis::settings::{
 use crate::redis::setup::{Setup, watch_order};
 use crate::redis::{CallError, CallResult, Client, Request, Value, request, saved_user, stream};
 use crate::server::{
-    HealthCheck, Marks, Masters, Observation, Offset, ProcessAt, Repair, ServerError, Servers,
+    HealthCheck, Marks, Masters, Observation, Offset, ProcessAt, Repair, ServerError,
 };
 use crate::timeouts::{Timeouts, Wait};
 
@@ -155,7 +152,7 @@ impl RedisServers {
                 Some(false) => return Ok(Access::Closed),
                 Some(true) => {}
             }
-            let Some(group) = admitted.filter(|_| self.version() >= V4) else {
+            let Some(group) = admitted else {
                 return Ok(Access::Password(self.replica_password()));
             };
             // An older release may have admitted it.
@@ -215,7 +212,7 @@ impl RedisServers {
         }
         let (run_id, offset) = (process.run_id.unwrap_or_default(), offset_in(&replication));
         // A connection belongs to one run, so the commands after this reach no other run.
-        let Some((_, tick)) = raise.filter(|(run, _)| *run == run_id && !self.is_v1()) else {
+        let Some((_, tick)) = raise.filter(|(run, _)| *run == run_id) else {
             return Ok(HealthCheck::Answers { run_id, tick: None, offset });
         };
         // The script would hang, and with it the poll that resumes the stream.
@@ -385,9 +382,6 @@ impl Masters for RedisServers {
     ) -> Result<(), ServerError> {
         let held = self.call(address, "EVAL", async |mut connection| {
             connection.ensure(ProcessAt { address, run_id })?;
-            if self.is_v1() {
-                return Ok(None);
-            }
             let mut setup = self.rewrite_if_due(&mut connection, address).await?;
             let mut requests = saved_user::note_harmless(&setup);
             // See `forget_login_of_master`.
@@ -396,17 +390,12 @@ impl Masters for RedisServers {
             }
             // The user comes first, because a master may refuse writes until it has replicas.
             requests.push(self.replica_user(group));
-            setup
-                .held
-                .admit(&mut connection, requests, (group, marks), &self.secret)
-                .await
-                .map(Some)
+            setup.held.admit(&mut connection, requests, (group, marks), &self.secret).await
         });
-        let held = match held.await? {
-            _ if marks.order == 0 => return Ok(()),
-            Some(held) => held,
-            None => self.raise(address, marks).await?.order,
-        };
+        let held = held.await?;
+        if marks.order == 0 {
+            return Ok(());
+        }
         ServerError::unless_order(address, held, marks.order)
     }
 

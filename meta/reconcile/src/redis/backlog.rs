@@ -15,7 +15,7 @@ pub(crate) fn recorded(copies: &Copies) -> Option<Backlog> {
     Some(Backlog { own: copies.get(OWN)?, set: copies.get(SET)? })
 }
 
-pub(super) async fn resize(to: &mut Client, seal: Option<&str>, size: Backlog) -> CallResult<bool> {
+pub(super) async fn resize(to: &mut Client, seal: &str, size: Backlog) -> CallResult<bool> {
     let mut copies = Copies::read(to, seal).await?;
     let record = |name, bytes| copies.set(name, (size.set != size.own).then_some(bytes));
     let change = vec![set(SETTING, &size.set.to_string())];

@@ -168,7 +168,7 @@ async fn record(
 /// meanwhile. All requests are sent together, so that they return even if the leader dies.
 pub(crate) async fn rewrite(
     connection: &mut Client,
-    secret: Option<&str>,
+    secret: &str,
     (address, reason): (&str, &str),
 ) -> CallResult<Option<Reason>> {
     let copies = Copies::read(connection, secret).await?;

@@ -17,10 +17,9 @@ pub(crate) struct Copies {
     pub(crate) has_file: bool,
     /// How long it has been running.
     pub(crate) uptime_s: u64,
-    /// `None` if marks have no seal.
-    secret: Option<String>,
-    /// The users with the reserved prefix. `None` if the server keeps no copies: it has no ACL, or
-    /// the cluster version is 1.
+    /// It seals the copies.
+    secret: String,
+    /// The users with the reserved prefix. `None` if the server keeps no copies, because it has no ACL.
     users: Option<Vec<String>>,
 }
 
@@ -31,9 +30,8 @@ impl Copies {
         request(&["ACL", "USERS"])
     }
 
-    /// From the reply to [`Copies::question`], and a server's INFO. `secret` is `None` if marks
-    /// have no seal.
-    pub(crate) fn of(users: Value, info: &Info, secret: Option<&str>) -> Self {
+    /// From the reply to [`Copies::question`], and a server's INFO.
+    pub(crate) fn of(users: Value, info: &Info, secret: &str) -> Self {
         let Info { process, replication, .. } = info;
         Self {
             is_master: replication.is_master(),
@@ -44,26 +42,26 @@ impl Copies {
     }
 
     /// The same for a master of which only the run id is known.
-    pub(crate) fn of_run(users: Value, run: &str, secret: Option<&str>) -> Self {
+    pub(crate) fn of_run(users: Value, run: &str, secret: &str) -> Self {
         Self {
             run: run.to_owned(),
             is_master: true,
             has_file: false,
             uptime_s: 0,
-            secret: secret.map(str::to_owned),
-            users: own_users(users).filter(|_| secret.is_some() && !run.is_empty()),
+            secret: secret.to_owned(),
+            users: own_users(users).filter(|_| !run.is_empty()),
         }
     }
 
     /// Asks a server.
-    pub(crate) async fn read(connection: &mut Client, secret: Option<&str>) -> CallResult<Self> {
+    pub(crate) async fn read(connection: &mut Client, secret: &str) -> CallResult<Self> {
         Ok(Self::read_between(connection, secret, Vec::new(), Vec::new()).await?.0)
     }
 
     /// The same in one pipeline with requests `before` and `after` it. Also returns their replies.
     pub(crate) async fn read_between(
         connection: &mut Client,
-        secret: Option<&str>,
+        secret: &str,
         before: Vec<Request>,
         after: Vec<Request>,
     ) -> CallResult<(Self, Vec<Value>)> {
@@ -77,8 +75,8 @@ impl Copies {
     }
 
     /// The secret with which they were read.
-    pub(crate) fn seal(&self) -> Option<&str> {
-        self.secret.as_deref()
+    pub(crate) fn seal(&self) -> &str {
+        &self.secret
     }
 
     /// Whether the server can keep copies.
@@ -146,7 +144,7 @@ impl Copies {
     }
 
     fn user(&self, name: &str, number: u64) -> String {
-        MarkCopy { name, number, run: &self.run }.user(self.seal().unwrap_or_default())
+        MarkCopy { name, number, run: &self.run }.user(self.seal())
     }
 
     /// Sends requests of this type, and reads the copies again. A server that refuses them counts

@@ -5,7 +5,6 @@ use codis_conventions::info::Replication;
 use codis_conventions::reserved::WAIT_KEY;
 use codis_conventions::server_errors::Condition;
 use codis_problems::reason;
-use codis_state::version::V5;
 
 use super::admission::Access;
 use super::commands::host_and_port;
@@ -23,8 +22,8 @@ struct Upstream<'a> {
     address: &'a str,
     /// The address that the server is given.
     link: String,
-    /// This matters only to a server that can log in as a user. `None` under cluster version 1.
-    access: Option<Result<Access, ServerError>>,
+    /// This matters only to a server that can log in as a user.
+    access: Result<Access, ServerError>,
 }
 
 /// Where the leader of a standby is the master of a server. Nothing listens at the port 0.
@@ -108,12 +107,12 @@ impl RedisServers {
     async fn upstream<'a>(&self, master: ProcessAt<'a>) -> Result<Upstream<'a>, ServerError> {
         let address = master.address;
         // Redis resolves the name by itself, and keeps no answer.
-        let last_address = match self.dialer.names().fails(address) && self.version() >= V5 {
+        let last_address = match self.dialer.names().fails(address) {
             true => self.in_time(address, "AUTH", self.kept(address)).await?.peer(),
             false => None,
         };
         let link = last_address.map_or_else(|| address.to_owned(), |it| it.to_string());
-        let access = if self.is_v1() { None } else { Some(self.access(master).await) };
+        let access = self.access(master).await;
         Ok(Upstream { address, link, access })
     }
 
@@ -159,7 +158,7 @@ impl RedisServers {
         // An empty password is set too, because a master without one refuses a replica that sends
         // one. Without CONFIG, a server follows with the login of its configuration file.
         let ordinary = Vec::from_iter(setup.has_config.then(|| set("masterauth", &self.password)));
-        let mut requests = match setup.master_user.as_deref().zip(master.access.as_ref()) {
+        let mut requests = match setup.master_user.as_deref().map(|user| (user, &master.access)) {
             Some((_, Err(error))) => return Err(carrying(error.clone())),
             Some((_, Ok(Access::Closed))) => {
                 let (address, why) = (master.address.to_owned(), reason!(ReplicasNotAdmitted {}));

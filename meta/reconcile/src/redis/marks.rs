@@ -23,7 +23,7 @@ use crate::server::Marks;
 /// What stands behind the fence's seal, see [`crate::redis::admission`], is preserved. The DEL is
 /// only for servers that are out of memory: a script that has written may continue to write.
 /// Otherwise the key keeps its access frequency, which protects it from LFU eviction.
-const RAISE_SEALED: &str = "\
+const RAISE: &str = "\
 local held = {}
 for i, key in ipairs(KEYS) do
   local value = redis.pcall('GET', key)
@@ -42,27 +42,8 @@ for i, key in ipairs(KEYS) do
 end
 return held";
 
-/// The same under cluster version 1, whose values are plain numbers. A sealed value shows that a
-/// later version has begun, and is never replaced.
-const RAISE_PLAIN: &str = "\
-local held = {}
-for i, key in ipairs(KEYS) do
-  local value = redis.call('GET', key) or '0'
-  local now = string.match(value, '^%d+') or '0'
-  if tonumber(now) < tonumber(ARGV[i + 1]) then
-    if string.find(value, '^%d+:%x+') then
-      return redis.error_reply('ERR ' .. key .. ' is of a later cluster version')
-    end
-    now = ARGV[i + 1]
-    redis.call('DEL', key)
-    redis.call('SET', key, now)
-  end
-  held[i] = now
-end
-return held";
-
 /// Writes the last argument, a run id and a group, beside the fence, and raises the fence. It runs
-/// before [`RAISE_SEALED`], with the same arguments.
+/// before [`RAISE`], with the same arguments.
 const LET_IN: &str = "\
 local value = redis.pcall('GET', KEYS[1])
 if type(value) ~= 'string' then value = '' end
@@ -170,7 +151,7 @@ impl StoredMarks {
         }
         if numbers != self.keys {
             let marks: Vec<_> = COPIED.into_iter().zip(numbers).collect();
-            write_marks(connection, &raise_marks("", Some(secret), &marks)).await?;
+            write_marks(connection, &raise_marks("", secret, &marks)).await?;
         }
         Ok(())
     }
@@ -193,8 +174,8 @@ impl StoredMarks {
             before.extend(self.copies.set(ADMITTED, Some(group.into())));
         }
         let script = self.admission(group, marks, secret);
-        // If the server refuses, the keys of version 1 only take up space.
-        let scripts = vec![request(&["EVAL", FORGET_V1, "0"]), script.clone()];
+        // If the server refuses, the keys of old moves only take up space.
+        let scripts = vec![request(&["EVAL", FORGET_OLD_MOVES, "0"]), script.clone()];
         let reply = self.copies.write_before(connection, before, scripts).await?.pop();
         let held = numbers(insist(connection, &script, reply).await?);
         held.map(|[_, order]| order).ok_or_else(CallError::odd)
@@ -202,7 +183,7 @@ impl StoredMarks {
 
     fn admission(&self, group: u32, marks: Marks, secret: &str) -> Request {
         let marks = [(FENCE_KEY, marks.fence.max(1)), (ORDER_KEY, marks.order)];
-        let mut script = raise_marks(LET_IN, Some(secret), &marks);
+        let mut script = raise_marks(LET_IN, secret, &marks);
         script.extend(request(&[fence::rest(&self.copies.run, group)]));
         script
     }
@@ -217,12 +198,9 @@ pub(crate) fn why_hidden(reply: &Value) -> Option<&str> {
 }
 
 /// The number in the reply to GET of a mark, as [`raise_marks`] reads it. `None` if it is hidden.
-pub(crate) fn number_in(key: &str, reply: &Value, secret: Option<&str>) -> Option<u64> {
+pub(crate) fn number_in(key: &str, reply: &Value, secret: &str) -> Option<u64> {
     let text = reply.text().unwrap_or_default();
-    let number = match secret {
-        Some(secret) => Fence::parse(key, text, secret).map(|mark| mark.epoch),
-        None => text.split(|it: char| !it.is_ascii_digit()).next().and_then(|it| it.parse().ok()),
-    };
+    let number = Fence::parse(key, text, secret).map(|mark| mark.epoch);
     why_hidden(reply).is_none().then(|| number.unwrap_or(0))
 }
 
@@ -279,12 +257,12 @@ pub(crate) async fn raise<const N: usize>(
     Ok((held, connection.ask(&sequel.requests).await?))
 }
 
-/// The keys in which the moves of cluster version 1 keep their state. Old snapshots have them.
-pub(crate) const V1_KEYS: [&str; 2] = ["__codis_clean__", "__codis_copies__"];
+/// The keys in which the moves of release 0.1 have kept their state. Old snapshots have them.
+pub(crate) const OLD_MOVE_KEYS: [&str; 2] = ["__codis_clean__", "__codis_copies__"];
 
-/// Removes what the moves of cluster version 1 keep on a master: its marks for MIGRATE, and
+/// Removes what the moves of release 0.1 have kept on a master: its marks for MIGRATE, and
 /// unfinished copies of large keys.
-pub(crate) const FORGET_V1: &str = "\
+pub(crate) const FORGET_OLD_MOVES: &str = "\
 if redis.call('EXISTS', '__codis_clean__', '__codis_copies__') == 0 then return end
 for _, entry in ipairs(redis.call('SMEMBERS', '__codis_copies__')) do
   local database, name = string.match(entry, '^(%d+) ({__codis_big__}:.*)$')
@@ -296,16 +274,15 @@ end
 redis.call('SELECT', 0)
 redis.call('DEL', '__codis_clean__', '__codis_copies__')";
 
-/// Removes all marks in the same step, before [`RAISE_SEALED`] writes those of this group.
+/// Removes all marks in the same step, before [`RAISE`] writes those of this group.
 pub(crate) const TAKE_OVER: &str = "redis.call('DEL', unpack(KEYS))\n";
 
-/// Calls [`RAISE_SEALED`] for some keys, or [`RAISE_PLAIN`] without a secret. The script `before`
-/// runs first, in the same step.
-pub(crate) fn raise_marks(before: &str, secret: Option<&str>, marks: &[(&str, u64)]) -> Request {
-    let script = format!("{before}{}", if secret.is_some() { RAISE_SEALED } else { RAISE_PLAIN });
+/// Calls [`RAISE`] for some keys. The script `before` runs first, in the same step.
+pub(crate) fn raise_marks(before: &str, secret: &str, marks: &[(&str, u64)]) -> Request {
+    let script = format!("{before}{RAISE}");
     let mut parts = vec!["EVAL".to_owned(), script, marks.len().to_string()];
     parts.extend(marks.iter().map(|(key, _)| (*key).to_owned()));
-    parts.push(secret.unwrap_or_default().to_owned());
+    parts.push(secret.to_owned());
     parts.extend(marks.iter().map(|(_, least)| least.to_string()));
     request(&parts)
 }

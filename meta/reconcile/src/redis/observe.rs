@@ -11,7 +11,7 @@ use super::backlog;
 use super::commands::knows_all;
 use super::config_file::{self, DUE, REWRITTEN, STARTED_AS_REPLICA};
 use super::copies::Copies;
-use super::marks::{StoredMarks, V1_KEYS, number_in, why_hidden};
+use super::marks::{OLD_MOVE_KEYS, StoredMarks, number_in, why_hidden};
 use super::password::Logins;
 use super::saved_user::{NOT_UNDONE, Saves};
 use super::servers::RedisServers;
@@ -95,7 +95,7 @@ impl RedisServers {
             request(&["GET", TICK_KEY]),
             request(&["GET", ACKS_KEY]),
             request(&[&["EXISTS"], &RESERVED_KEYS[..]].concat()),
-            request(&[&["EXISTS"], &V1_KEYS[..]].concat()),
+            request(&[&["EXISTS"], &OLD_MOVE_KEYS[..]].concat()),
             request(&["CLIENT", "GETNAME"]),
             request(&["COMMAND", "INFO", "slotsmgrttagone", "slotsrestore"]),
             request(&["DUMP", TICK_KEY]),
@@ -110,13 +110,15 @@ impl RedisServers {
         let of_settings = replies.split_off(count);
         let label = replies.pop().and_then(|it| Some(StandbyLabel::parse(it.text()?)?.0));
         let replies: [Value; 12] = replies.try_into().map_err(|_| CallError::odd())?;
-        let [users, info, fence, order, mover, tick, acks, reserved, of_v1, name, codis, dump] =
+        let [users, info, fence, order, mover, tick, acks, reserved, old_keys, name, codis, dump] =
             replies;
         let mut seen = Observation::of_info(&codis_client::good(info)?.into_text());
         seen.clock.take_if(|_| asked.elapsed() > Wait::Usual.length());
         if seen.shuts_down() {
             return Err(std::io::Error::other(reason!(ShuttingDown {})).into());
         }
+        let old_keys = old_keys.integer().and_then(|it| u64::try_from(it).ok()).unwrap_or(0);
+        seen.findings.extend((old_keys > 0 && seen.is_master()).then_some(Finding::OldMoveKeys));
         let keys = [fence, order, mover];
         let hidden = keys.iter().find_map(why_hidden);
         if hidden.is_some_and(|why| Condition::MasterDown.is_in(why)) {
@@ -148,9 +150,9 @@ impl RedisServers {
             tick,
             has_foreign_tick: has_tick_key && tick == 0 && has_keys,
             acks: count(acks).unwrap_or(0),
-            is_admitted: self.is_v1() || held.admitted().is_some(),
+            is_admitted: held.admitted().is_some(),
             group: held.fence().group,
-            reserved_keys: count(reserved).unwrap_or(0) + count(of_v1).unwrap_or(0),
+            reserved_keys: count(reserved).unwrap_or(0) + old_keys,
             labels: [label, logins.label],
             backlog: backlog::recorded(&held.copies),
             codis: knows_all(&codis),
@@ -168,14 +170,13 @@ impl RedisServers {
         let all = [
             (Finding::StartedAsReplica, started_as_replica),
             (Finding::NoFile, started_as_replica && !copies.has_file),
-            (Finding::NotAdmitted, copies.is_master && !is_admitted && !self.is_v1()),
-            (Finding::NoUsers, !copies.are_kept() && !self.is_v1()),
+            (Finding::NotAdmitted, copies.is_master && !is_admitted),
+            (Finding::NoUsers, !copies.are_kept()),
             (Finding::NoConfig, !logins.has_config()),
             (Finding::PasswordOverridden, logins.is_overridden()),
             (Finding::FileOutdated, copies.get(DUE).is_some() && is_admitted),
             (Finding::FileRewritten, copies.get(REWRITTEN).is_some_and(is_recent)),
             (Finding::UserStaysSaved, copies.get(NOT_UNDONE).is_some()),
-            (Finding::PlainMarks, self.is_v1()),
             (Finding::CopiesOutdated, has_keys && !held.copy_requests().is_empty()),
             (Finding::StartUnknown, has_keys && config_file::is_start_unknown(copies)),
             (Finding::SyncFilesReplaced, copies.get(SYNC_FILES.mark).is_some()),

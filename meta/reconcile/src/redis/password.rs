@@ -110,7 +110,7 @@ impl Logins {
     pub(crate) async fn enforce(
         &self,
         connection: &mut Client,
-        (password, secret): (&str, Option<&str>),
+        (password, secret): (&str, &str),
         address: &str,
     ) -> CallResult<bool> {
         let is_master = Copies::read(connection, secret).await?.is_master;

@@ -80,11 +80,7 @@ pub(super) fn note_harmless(setup: &Setup) -> Vec<Request> {
 
 /// Saves again, without what the leader has changed. All requests are sent together, so that these
 /// changes return even if the leader dies.
-pub(crate) async fn undo(
-    connection: &mut Client,
-    secret: Option<&str>,
-    address: &str,
-) -> CallResult<bool> {
+pub(crate) async fn undo(connection: &mut Client, secret: &str, address: &str) -> CallResult<bool> {
     let saves = Saves::read(connection).await?;
     let mut copies = Copies::read(connection, secret).await?;
     if !saves.may_have_user(&copies) {

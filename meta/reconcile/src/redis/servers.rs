@@ -9,17 +9,15 @@ use std::sync::Arc;
 
 use codis_client::Dialer;
 use codis_conventions::fence::secret_of;
-use codis_conventions::server_errors::Condition;
-use codis_problems::{Reason, reason};
-use codis_state::version::{V1, VERSION};
+use codis_problems::Reason;
 use parking_lot::Mutex;
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::proven::Proven;
 use super::{CallError, CallResult};
 use crate::server::ServerError;
 use crate::timeouts::{Timeouts, Wait};
-use codis_raft::node::{Node, Standing};
+use codis_raft::node::Node;
 
 /// The kept connection to a server, for the duration of a call.
 pub(crate) type Kept = OwnedMutexGuard<Proven>;
@@ -39,8 +37,6 @@ pub(crate) struct RedisServers {
     pub(crate) password: String,
     /// The secret that seals marks.
     pub(crate) secret: String,
-    /// Has the cluster version. Without it, that is the newest one.
-    standing: Option<watch::Receiver<Standing>>,
     pub(super) expected: Expected,
     pub(super) dialer: Dialer,
     pub(super) timeouts: Arc<Timeouts>,
@@ -53,18 +49,18 @@ impl RedisServers {
         let secret = secret_of(&password);
         let (dialer, timeouts, connections) = Default::default();
         let expected = Expected::Any;
-        Self { password, secret, standing: None, expected, dialer, timeouts, connections }
+        Self { password, secret, expected, dialer, timeouts, connections }
     }
 
     /// The same servers, as the state of a member knows them.
     pub(crate) fn of_member(self, node: Node) -> Self {
-        Self { standing: Some(node.standing()), expected: Expected::ByState(node), ..self }
+        Self { expected: Expected::ByState(node), ..self }
     }
 
     /// The same kind of connections, but only to one process, whatever the state says about it.
     pub(crate) fn only(&self, run_id: &str) -> Self {
-        let (standing, expected) = (self.standing.clone(), Expected::Run(run_id.to_owned()));
-        Self { standing, expected, ..Self::new(self.password.clone()).through(self.dialer.clone()) }
+        let expected = Expected::Run(run_id.to_owned());
+        Self { expected, ..Self::new(self.password.clone()).through(self.dialer.clone()) }
     }
 
     /// The setting `backend_user`.
@@ -72,19 +68,9 @@ impl RedisServers {
         codis_client::Net::user(&self.dialer)
     }
 
-    /// The cluster version.
-    pub(crate) fn version(&self) -> u32 {
-        self.standing.as_ref().map_or(VERSION, |standing| standing.borrow().version)
-    }
-
-    /// Whether the cluster version is 1.
-    pub(crate) fn is_v1(&self) -> bool {
-        self.version() == V1
-    }
-
-    /// The secret with which marks are written; `None` if they have no seal.
-    pub(crate) fn seal(&self) -> Option<&str> {
-        (!self.is_v1()).then_some(&self.secret)
+    /// The secret with which marks are written.
+    pub(crate) fn seal(&self) -> &str {
+        &self.secret
     }
 
     /// The same servers, with connections made by `dialer`.
@@ -162,20 +148,9 @@ impl RedisServers {
     }
 }
 
-/// Adds what to do to an error that concerns the connection, not the command.
-fn with_advice(reason: String) -> String {
-    match Condition::of(&reason) {
-        Some(Condition::Password) => reason!(PasswordDiffers { reason }).to_string(),
-        Some(Condition::TooManyClients) => reason!(TooManyClients { reason }).to_string(),
-        _ => reason,
-    }
-}
-
 fn explain(address: String, what: &'static str, error: CallError) -> ServerError {
     match error {
-        CallError::Refused(words) => {
-            ServerError::Refused { address, what, why: with_advice(words) }
-        }
+        CallError::Refused(why) => ServerError::Refused { address, what, why },
         CallError::Lost(error) => error
             .downcast()
             .unwrap_or_else(|error| ServerError::Silent { address, why: Reason::from(&error) }),

@@ -73,7 +73,7 @@ impl Replaced {
     pub(crate) async fn apply(
         &self,
         connection: &mut Client,
-        secret: Option<&str>,
+        secret: &str,
         address: &str,
     ) -> CallResult<bool> {
         let Self { name, found, wanted, reason, .. } = self;
@@ -207,7 +207,7 @@ pub(crate) async fn forget_login_of_master(
     password: &str,
 ) -> CallResult<bool> {
     let has_it =
-        follows_as_login_user(connection).await? && Copies::read(connection, None).await?.is_master;
+        follows_as_login_user(connection).await? && Copies::read(connection, "").await?.is_master;
     if has_it {
         set_ordinary_login(connection, password).await?;
     }

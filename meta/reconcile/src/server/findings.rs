@@ -45,8 +45,8 @@ pub(crate) enum Finding {
     Translated,
     /// It is a master with a file, and CONFIG RESETSTAT has erased the count of its saves.
     SavesForgotten,
-    /// Its marks have the format of cluster version 1, which has neither copies nor admissions.
-    PlainMarks,
+    /// It is a master with keys that the moves of release 0.1 have left.
+    OldMoveKeys,
     /// It is a replica without a link, and refuses to show its marks.
     RefusesStaleReads,
     /// The copies of its marks differ from their keys, or are sealed with a former password.

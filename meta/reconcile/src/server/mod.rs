@@ -21,7 +21,8 @@ use std::time::Duration;
 
 use codis_conventions::connection;
 use codis_conventions::info::client_field;
-use codis_problems::{Reason, reason};
+use codis_conventions::server_errors::Condition;
+use codis_problems::{Reason, ToReason, reason};
 
 use crate::timeouts::Timeouts;
 
@@ -239,13 +240,29 @@ impl From<&ServerError> for Reason {
             ServerError::Wrong { address: server, mismatch, .. } => {
                 reason!(Silent { server, reason: Reason::from(mismatch) })
             }
-            ServerError::Refused { address: server, what: command, why: reason } => {
-                reason!(Refused { server, command, reason })
+            ServerError::Refused { address: server, what, why } => {
+                reason!(Refused { server, command: Reason::quote(what), reason: with_advice(why) })
             }
             ServerError::Outranked { address: server, held, order } => {
                 reason!(Outranked { server, held, order })
             }
         }
+    }
+}
+
+impl ToReason for ServerError {
+    fn to_reason(&self) -> Reason {
+        self.into()
+    }
+}
+
+/// A server's error. If it concerns the connection, not the command, this adds what to do.
+fn with_advice(words: &str) -> Reason {
+    let reason = Reason::quote(words);
+    match Condition::of(words) {
+        Some(Condition::Password) => reason!(PasswordDiffers { reason }),
+        Some(Condition::TooManyClients) => reason!(TooManyClients { reason }),
+        _ => reason,
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use codis_conventions::info::{Info, Replication, field, fields};
 use codis_conventions::reserved::StandbyLabel;
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem};
 use codis_proto::admin::v1::ServerFacts;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::unix_ms;
@@ -208,7 +208,11 @@ impl Observation {
     /// The problem of a server on which proxies cannot name their connections and the leader cannot
     /// kill them.
     pub(crate) fn without_client(&self, server: &str, group: u32) -> Option<Problem> {
-        Some(problem!(ClientCommandMissing { server, group, reason: self.no_client.as_ref()? }))
+        Some(problem!(ClientCommandMissing {
+            server,
+            group,
+            reason: Reason::quote(self.no_client.as_ref()?)
+        }))
     }
 
     /// Whether its data belongs to another group than `group`. Then it was moved there, or the

@@ -1,6 +1,6 @@
 //! What the rounds of polls have found out about a server of a group.
 
-use codis_problems::Problem;
+use codis_problems::{Problem, Reason};
 use codis_proto::admin::v1::ServerFacts;
 use tokio::time::Instant;
 
@@ -73,7 +73,7 @@ impl Polled {
         let (problem, trouble) = (self.problem.clone(), self.trouble.clone());
         let mut facts = ServerFacts { lag_ms, lag_bytes, problem, trouble, ..self.last.facts() };
         if let Some(error) = &self.error {
-            facts.error = error.to_string();
+            (facts.error, facts.error_code) = (error.to_string(), Some(Reason::from(error).into()));
             // What it has stored is still of interest, but it has no rates and no clients.
             let is_current =
                 |it: &str| it.starts_with("instantaneous_") || it == "connected_clients";

@@ -4,7 +4,7 @@ use codis_conventions::info::Info;
 use codis_conventions::server_errors::Condition;
 use codis_conventions::shell::word;
 use codis_problems::reasons::Code as Why;
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem};
 use codis_proto::admin::v1::ServerFacts;
 
 use super::findings::{Finding, Findings};
@@ -116,10 +116,22 @@ pub(crate) fn failure(role: &str, server: &str, group: u32, error: &ServerError)
             problem!(ServerAtMaxclients { role, server, group })
         }
         ServerError::Refused { what, why, .. } => {
-            problem!(ServerRefuses { role, server, group, command: what, reason: why })
+            problem!(ServerRefuses {
+                role,
+                server,
+                group,
+                command: Reason::quote(what),
+                reason: super::with_advice(why)
+            })
         }
         ServerError::Outranked { .. } => {
-            problem!(ServerRefuses { role, server, group, command: "a poll", reason: error })
+            problem!(ServerRefuses {
+                role,
+                server,
+                group,
+                command: Reason::quote("a poll"),
+                reason: error
+            })
         }
     }
 }

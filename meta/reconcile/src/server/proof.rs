@@ -10,7 +10,6 @@ use codis_proto::meta::v1 as pb;
 use codis_service::address::host_port;
 use codis_service::names::is_name;
 use codis_state::placement::Placement;
-use codis_state::version::V5;
 
 /// What a process that is not in the state says about itself.
 #[derive(Debug, Clone, Default)]
@@ -95,8 +94,7 @@ pub(crate) fn check(state: &pb::State, address: &str, it: &Credentials) -> Resul
         |address: &str| it.announced.as_ref().is_some_and(|name| is_announced(address, name));
     let is_other = |(other, ..): &(&pb::Server, u32, bool)| {
         let port = host_port(&other.address).ok().map(|(_, port)| port);
-        // Under older versions, a record could not follow its process to the right address.
-        let is_its_process = state.version >= V5 && other.run_id == it.run_id;
+        let is_its_process = other.run_id == it.run_id;
         let has_its_name = announces(&other.address) && port == it.port && !announces(address);
         other.address != address && (is_its_process || has_its_name)
     };
@@ -106,7 +104,7 @@ pub(crate) fn check(state: &pb::State, address: &str, it: &Credentials) -> Resul
     let own = servers(state).find(|(server, ..)| server.address == address);
     let Some((own, group, is_master)) = own else { return Ok(()) };
     let Some(marked) = it.group.filter(|marked| *marked != group) else { return Ok(()) };
-    let may_have_moved = state.version >= V5 && is_name(address) && !announces(address);
+    let may_have_moved = is_name(address) && !announces(address);
     let of_data = other_owner(state, group, &it.keys).filter(|_| may_have_moved).unwrap_or(marked);
     // With `replicaof`, it has copied the server that an outdated name of its master has led to.
     let is_its_master = |(other, of, _): (&pb::Server, u32, bool)| {
@@ -145,7 +143,7 @@ mod tests {
             (id, pb::Group { id, servers: names.map(server).into(), ..pb::Group::default() })
         };
         let groups = [(1, ["a", "b"]), (2, ["c", "d"])].map(group).into();
-        pb::State { version: V5, groups, ..pb::State::default() }
+        pb::State { groups, ..pb::State::default() }
     }
 
     #[test]

@@ -114,8 +114,11 @@ impl Meta {
         self.ok(Change::SettingsSet(pb::SettingsSet { values })).await;
     }
 
+    /// The state, with the texts of its reasons.
     pub(super) async fn state(&self) -> pb::State {
-        self.node.read_stale(|state| state.data().clone()).await.expect("the member runs")
+        let read =
+            self.node.read_stale(|state| codis_state::reasons::with_texts(state.data().clone()));
+        read.await.expect("the member runs")
     }
 
     pub(super) async fn group_1(&self) -> pb::Group {
@@ -143,7 +146,7 @@ impl Meta {
         let number = process_of(token) % 10_000 + 1;
         let change = pb::ProxyRegister {
             product: "demo".to_owned(),
-            protocol: 1,
+            protocol: codis_state::VERSION,
             token: token.to_owned(),
             admin_addr: format!("10.0.0.1:{number}"),
             proxy_addr: format!("10.0.0.2:{number}"),

@@ -51,7 +51,7 @@ pub(super) fn found(world: &Shared, servers: &[&str], failover_after: &str) {
     for (token, process) in PROXIES {
         ok(Change::ProxyRegister(pb::ProxyRegister {
             product: "demo".into(),
-            protocol: 1,
+            protocol: codis_state::VERSION,
             token: token.to_owned(),
             admin_addr: format!("10.1.0.{process}:1"),
             proxy_addr: format!("10.1.0.{process}:2"),
@@ -275,7 +275,7 @@ async fn promote_each(distance: Duration) {
             sleep(Duration::from_millis(1)).await;
         }
         let world = world.lock();
-        assert_eq!(world.group().promotion_failure, "");
+        assert_eq!(world.group().promotion_failure_code, None);
         assert_eq!(world.group().servers[0].address, target);
     }
     tasks.into_iter().chain(leaders).for_each(|task| task.abort());

@@ -74,7 +74,13 @@ async fn the_failure_of_a_sync_ends_when_the_replica_follows_after_all() {
     let meta = Meta::with_group(&[&master.address(), &replica.address()]).await;
     sync(&meta, &replica.address()).await;
     let (address, failure) = (replica.address(), "no progress".to_owned());
-    meta.ok(Change::GroupSyncFinish(pb::GroupSyncFinish { address, order: 1, failure })).await;
+    meta.ok(Change::GroupSyncFinish(pb::GroupSyncFinish {
+        address,
+        order: 1,
+        failure,
+        failure_code: None,
+    }))
+    .await;
     super::fixture::replicate(&replica, &master);
     let _drive = meta.drive("");
     let is_over = async || meta.group_1().await.servers[1].sync_failure.is_empty();

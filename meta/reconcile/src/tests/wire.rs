@@ -5,7 +5,7 @@ use codis_testbed::{Redis, RedisOptions, Relay};
 
 use super::fixture::{is_linked, is_master, number_at, redis, replicate};
 use crate::ProcessAt;
-use crate::redis::marks::V1_KEYS;
+use crate::redis::marks::OLD_MOVE_KEYS;
 use crate::redis::servers::RedisServers;
 use crate::server::{Guard, HealthCheck, Marks, Masters, Processes, ServerError, Servers};
 
@@ -32,7 +32,7 @@ async fn reserved_keys_of_an_earlier_cluster_version_are_not_keys_of_clients() {
     let server = redis();
     let mut client = server.client();
     // Version 1 has no seals, so these values count as no marks.
-    for key in RESERVED_KEYS.iter().chain(&V1_KEYS) {
+    for key in RESERVED_KEYS.iter().chain(&OLD_MOVE_KEYS) {
         client.call(&["SET", key, "7"]);
     }
     let servers = RedisServers::new(String::new());

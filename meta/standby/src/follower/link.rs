@@ -155,6 +155,7 @@ impl Link {
     async fn follow(&mut self) -> Result<!> {
         let context = Arc::clone(&self.session.context);
         let Greeted { address, mut client, site } = context.greet_peer().await?;
+        messages::check_release(&site).map_err(StandbyError::OldRelease)?;
         if context.pairing().hands_over || !messages::is_in_step(&context.state(), &site) {
             return Err(StandbyError::NotPrimary);
         }

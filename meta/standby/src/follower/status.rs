@@ -1,12 +1,11 @@
 //! What a standby's leader reports, to operators and to the primary.
 
 use codis_conventions::text::count;
-use codis_problems::{Code, Problem, Severity, problem};
+use codis_problems::{Code, Problem, Reason, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_proto::standby::v1::demand::Progress;
 use codis_reconcile::standby::{Condition, Facts, Misfit, servers_of, shortfall};
-use codis_state::compatibility::Compatibility;
 use codis_state::pairing::{self, settings};
 use codis_state::settings::write_acks;
 
@@ -66,8 +65,9 @@ fn unfit_for(copy: &GroupCopy, facts: &Facts) -> Option<Misfit> {
 }
 
 fn of_server(model: &Model, port: &str, group: u32, server: &str) -> Option<Problem> {
-    let unfit =
-        |why: &Misfit| problem!(StandbyServerUnfit { server, group, reason: format!("it {why}") });
+    let unfit = |why: &Misfit| {
+        problem!(StandbyServerUnfit { server, group, reason: Reason::quote(format!("it {why}")) })
+    };
     let small = |(used, max): (u64, u64)| problem!(StandbyServerSmall { server, group, used, max });
     match model.condition(server)? {
         Condition::Silent | Condition::Loading => None,
@@ -137,10 +137,7 @@ impl Session {
             let usable = model.in_step(state, group.id).filter(|(_, it)| it.takes_data()).count();
             let count = if is_known { usable } else { group.servers.len() }.saturating_sub(1);
             let (group, wanted) = (group.id, write_acks(state, group) as usize);
-            let mut lacks = problem!(StandbyLacksReplicas { group, count, wanted });
-            if !Compatibility::of(state).guards_copies_of_standby() {
-                lacks.set_severity(Severity::Note);
-            }
+            let lacks = problem!(StandbyLacksReplicas { group, count, wanted });
             status.problems.extend((count < wanted).then_some(lacks));
         }
         let schedule = state.backups.iter().filter_map(|backups| backups.schedule.as_ref());

@@ -12,7 +12,7 @@ use codis_proto::standby::v1::demand::{Progress, Received};
 use codis_proto::standby::v1::supply::{Heartbeat, Mark, What};
 use codis_proto::standby::v1::{Demand, Supply, demand};
 use codis_raft::node::unix_ms;
-use codis_state::pairing::messages::cluster_of;
+use codis_state::pairing::messages::{check_release, cluster_of};
 use codis_state::placement_rules::groups_with_slots;
 use codis_state::{pairing, scripts};
 use futures_util::stream::poll_fn;
@@ -57,7 +57,7 @@ struct Request {
 pub(super) struct Feed {
     pub(super) context: Arc<Context>,
     pub(super) source: Source,
-    /// The newest moment that it may have. A standby of release 0.5 names none in its requests.
+    /// The newest moment that it may have.
     pub(super) moment: Mutex<Option<pb::Moment>>,
     began: Instant,
     /// In the order of their priority. So a snapshot never delays the writes of other groups.
@@ -92,6 +92,7 @@ impl Standby {
         let (context, standby) = (Arc::clone(&self.context), cluster_of(&caller));
         context.read().await?;
         context.hear(&caller).await?;
+        check_release(&caller).map_err(StandbyError::OldRelease)?;
         let term = context.node.standing().borrow().term;
         let source = Source { standby, pairing_id: caller.pairing_id, term };
         if !source.holds(&context.state()) {

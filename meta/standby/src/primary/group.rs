@@ -24,7 +24,7 @@ struct Sender<'a> {
     state: Arc<pb::State>,
     /// What the standby has; `None` before its first copy.
     moment: Option<pb::Moment>,
-    /// What it has received since. For release 0.5, that is all that was sent.
+    /// What it has received since.
     received: watch::Sender<Received>,
 }
 
@@ -103,8 +103,6 @@ impl<'a> Sender<'a> {
             }
             std::future::pending().await
         };
-        let writes = Some(Start { position: Some(position.clone()), ..Start::default() });
-        self.assume(|received| *received = Received { writes, snapshot_id, snapshot_bytes: 0 });
         tokio::select! {
             biased;
             failed = copy => failed,
@@ -183,13 +181,6 @@ impl<'a> Sender<'a> {
         Ok(Chosen { recording, position, start: None, snapshot: Some((snapshot, 0)), turn })
     }
 
-    /// Stands in for a standby that does not say what it has received.
-    fn assume(&self, change: impl FnOnce(&mut Received)) {
-        if !self.want.acknowledges {
-            self.received.send_modify(change);
-        }
-    }
-
     /// Waits for the next thing that `take` finds in a recording.
     async fn next<T>(
         &self,
@@ -227,11 +218,9 @@ impl<'a> Sender<'a> {
                     sent += piece.data.len() as u64;
                     let piece = What::Snapshot(compressed(Piece { is_partial: false, ..piece }));
                     let _ = self.feed.snapshots.send(self.message(piece)).await;
-                    self.assume(|received| received.snapshot_bytes = sent);
                 }
                 Err(end) => {
                     let _ = self.feed.snapshots.send(self.message(What::SnapshotEnd(end))).await;
-                    self.assume(|received| received.snapshot_id = 0);
                     return Ok(end.offset);
                 }
             }
@@ -253,8 +242,6 @@ impl<'a> Sender<'a> {
             let piece = self.next(recording, take).await?;
             end.offset += piece.data.len() as u64;
             let _ = self.feed.writes.send(self.message(What::Writes(compressed(piece)))).await;
-            let start = Start { position: Some(end.clone()), floor: end.offset, partial_bytes: 0 };
-            self.assume(|received| received.writes = Some(start));
         }
     }
 }

@@ -11,7 +11,6 @@ use codis_conventions::info::Replication;
 use codis_proto::meta::v1 as pb;
 use codis_state::pairing::holds;
 use codis_state::placement_rules::groups_with_slots;
-use codis_state::version;
 use pb::data_loss::{Cause, Extent};
 use pb::pairing_change::Step;
 
@@ -29,7 +28,7 @@ pub(super) async fn check(
     history @ (group, _): History<'_>,
 ) -> Result<()> {
     let Some(loss) = costly_loss(state, moment, history) else { return Ok(()) };
-    if !loss.holds_standby && state.version >= version::V6 {
+    if !loss.holds_standby {
         context.step(Step::Hold(loss.id)).await?;
     }
     Err(match loss.cause() {

@@ -127,12 +127,12 @@ impl Standby {
     /// This product is no primary, or has another standby, or cannot call the caller. Or that
     /// cannot load its data.
     pub async fn joined(&self, caller: &Site) -> Result<Site> {
+        pairing::messages::check_release(caller).map_err(StandbyError::OldRelease)?;
         let state = self.context.read().await?;
         let advertised = caller.product.clone().unwrap_or_default().addresses;
         let addresses = if advertised.is_empty() { caller.members.clone() } else { advertised };
         let standby = peer::reached_at(caller, addresses);
         let change = asked_by(caller, Step::Accept(standby.clone()));
-        // Members of an older release must not get a change that they cannot read.
         self.context.try_change(change.clone()).await?;
         let masters = state.groups.values().filter_map(|group| group.servers.first());
         let inspect = |it: &pb::Server| {

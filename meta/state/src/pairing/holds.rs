@@ -9,7 +9,7 @@ use pb::data_loss::{Cause, Extent};
 
 use crate::losses::{LISTED_MAX, is_ordinary};
 use crate::refusal::Refusal;
-use crate::version::{self, V6};
+use crate::version::V6;
 
 /// The large losses after a standby's moment, in any order.
 pub fn after<'a>(
@@ -90,7 +90,6 @@ fn keep(pairing: &mut pb::Pairing, loss: pb::DataLoss) {
 /// Records that a loss holds the standby back, and lists it again. One that is gone is no error.
 /// With 0, none does any more.
 pub(super) fn hold(data: &mut pb::State, id: u64) -> Result<(), Refusal> {
-    version::need(data, V6, "a loss cannot hold a standby back")?;
     if id == 0 {
         end_holds(data);
     }

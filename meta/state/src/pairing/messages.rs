@@ -8,8 +8,7 @@ use pb::pairing_change::{Empty, Heard, Step};
 
 use super::roles::Role;
 use super::{peer_cluster, phase};
-use crate::compatibility::Compatibility;
-use crate::version::V6;
+use crate::version::{PREVIOUS, V6};
 
 /// What a product says about itself, without its members.
 #[must_use]
@@ -25,11 +24,24 @@ pub fn site(data: &pb::State) -> Site {
         moment,
         peer_cluster: peer.map_or(0, |peer| peer.cluster),
         run_ids: servers.map(|it| it.run_id.clone()).filter(|it| !it.is_empty()).collect(),
-        compatibility: Compatibility::of(data).release().to_owned(),
         pairing_id: id,
         pairing_id_last: (data.version >= V6).then_some(data.pairing_id_last),
         ..Site::default()
     }
+}
+
+/// Refuses a site whose release is too old for a pair with this one.
+///
+/// # Errors
+/// The step that the operator has to take.
+pub fn check_release(other: &Site) -> Result<(), String> {
+    // Cluster version 6 has added the field.
+    other.pairing_id_last.map(drop).ok_or_else(|| {
+        format!(
+            "the other site has a cluster version before {PREVIOUS}: upgrade all its members and \
+             proxies"
+        )
+    })
 }
 
 /// The cluster id of a site.

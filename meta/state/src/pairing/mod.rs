@@ -122,11 +122,9 @@ pub(crate) fn change(
     change: &pb::PairingChange,
     unix_ms: u64,
 ) -> Result<(), Refusal> {
-    version::need(data, version::V5, "a product cannot have a standby")?;
     let step = change.step.as_ref();
     let step = step.ok_or_else(|| Refusal::new(Code::Malformed, "the step is missing: report it"));
-    // Members of an older release do not read it.
-    let id = if data.version >= version::V6 { change.pairing_id } else { 0 };
+    let id = change.pairing_id;
     let role = Role::of(data);
     match step? {
         Step::Follow(step) => Refusal::whole(data, |data| follow(data, id, step)),
@@ -150,7 +148,7 @@ pub(crate) fn change(
         }
         Step::AbortYield(reason) => {
             role.after(Event::AbortYield)?.store(data);
-            get_mut(data).failure = text::reason(reason);
+            get_mut(data).failure = text::failure(reason);
             Ok(())
         }
         Step::EndYield(last_writes) => end_yield(data, last_writes),
@@ -231,10 +229,7 @@ fn follow(data: &mut pb::State, id: u64, step: &Follow) -> Result<(), Refusal> {
         data.restored = None;
     }
     admit_switchover(data)?;
-    if data.version >= version::V6 && !step.compatibility.is_empty() {
-        let setting = (crate::compatibility::SETTING.to_owned(), step.compatibility.clone());
-        crate::settings::set_values(data, &[setting].into())?;
-    }
+    crate::migration::settings::follow(data, &step.compatibility)?;
     // A repeated command keeps the data that it has copied.
     let known = data.pairing.take().unwrap_or_default();
     let known = match before.is_following() {

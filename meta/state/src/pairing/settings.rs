@@ -8,8 +8,8 @@ use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 
 use super::roles::Role;
-use crate::compatibility::Compatibility;
 use crate::limits::WRITE_ACKS_MAX;
+use crate::migration::settings::{behaves_as, is_removed};
 use crate::refusal::Refusal;
 use crate::settings::{SPECS, Setting, set_values, text};
 use crate::{server_settings, version};
@@ -44,9 +44,9 @@ pub fn is_taken(name: &str) -> bool {
 /// Those of a product.
 #[must_use]
 pub fn of(data: &pb::State) -> pb::SiteSettings {
-    let product = TAKEN.into_iter().chain([Setting::Compatibility]);
     let schedule = data.backups.as_ref().and_then(|backups| backups.schedule.as_ref());
-    let values = product
+    let values = TAKEN
+        .into_iter()
         .map(|setting| (name_of(setting), text(data, setting)))
         .chain(data.server_settings.get(NOTIFICATIONS).map(|value| (NOTIFICATIONS, &**value)))
         .chain(schedule.map(|it| (BACKUP, if it.continuous { "continuous" } else { "periodic" })));
@@ -78,12 +78,11 @@ pub fn differences(primary: &pb::SiteSettings, standby: &pb::SiteSettings) -> Ve
             [&primary, &standby].map(|values| values.get(setting).map_or(UNSET, String::as_str));
         (primary != standby).then(|| problem!(StandbyDiffers { setting, primary, standby }))
     };
-    names.into_iter().filter_map(difference).collect()
+    names.into_iter().filter(|name| !is_removed(name)).filter_map(difference).collect()
 }
 
 fn takes_them(data: &pb::State) -> bool {
-    let is_wanted = data.version >= version::V6 && Compatibility::of(data).standby_takes_settings();
-    is_wanted && Role::of(data).is_following()
+    behaves_as(data) >= version::V6 && Role::of(data).is_following()
 }
 
 /// Whether a standby has yet to take some of these.

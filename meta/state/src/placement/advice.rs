@@ -156,9 +156,9 @@ pub fn advise<K: AsRef<[u8]>>(placement: &Placement, database: u32, keys: &[K]) 
         let wider = of_namespace.filter(|rule| keys.len() > 1 && placement.can_give_way_to(rule));
         return wider.map_or(Advice::Database(database), Advice::Replacement);
     }
-    // A name with former rules does not mean the same in all products.
-    let mut known = programs().iter().filter(|program| program.former_rules.is_none());
-    if let Some(program) = known.find(|program| joins(&program.placement, database, keys)) {
+    if let Some(program) =
+        programs().iter().find(|program| joins(&program.placement, database, keys))
+    {
         return Advice::Program(program);
     }
     of_namespace.map_or(Advice::Database(database), |rule| Advice::Rule(only_in(database, rule)))
@@ -300,7 +300,7 @@ mod tests {
             "--program rq",
             "of a watched key the other is not known"
         );
-        assert_eq!(advice(&["bull:mail:wait", "bull:video:wait"]), "--keys 'bull:*' --tag 'bull'");
+        assert_eq!(advice(&["bull:mail:wait", "bull:video:wait"]), "--program bullmq");
         assert_eq!(advice(&["my:a", "my:b"]), "--keys 'my:*' --tag 'my'");
         assert!(advice(&["a", "b"]).starts_with("--db 0"));
         assert!(

@@ -5,7 +5,6 @@ use std::sync::LazyLock;
 use codis_proto::meta::v1 as pb;
 
 use super::Placement;
-use crate::compatibility::Compatibility;
 
 /// A program with known placement rules.
 #[derive(Debug, Clone)]
@@ -18,23 +17,6 @@ pub struct Program {
     pub rules: Vec<pb::PlacementRule>,
     /// The same rules, ready for lookups.
     pub(super) placement: Placement,
-    /// Its rules up to release 0.5, if they were others.
-    pub former_rules: Option<Vec<pb::PlacementRule>>,
-}
-
-impl Program {
-    /// The rules that its name stands for in a product. Former ones that are `stored` stay.
-    #[must_use]
-    pub fn rules_in(
-        &self,
-        compatibility: Compatibility,
-        stored: &[pb::PlacementRule],
-    ) -> &[pb::PlacementRule] {
-        let are_stored = |rules: &[pb::PlacementRule]| rules.iter().all(|it| stored.contains(it));
-        let is_current = compatibility.joins_queues_of_bullmq() || are_stored(&self.rules);
-        let former = self.former_rules.as_ref().filter(|former| are_stored(former) || !is_current);
-        former.unwrap_or(&self.rules)
-    }
 }
 
 /// The programs of `programs.toml`.
@@ -54,7 +36,6 @@ fn read() -> Vec<Program> {
         name: String,
         about: String,
         rules: Vec<Known>,
-        rules_of_0_5: Option<Vec<Known>>,
     }
     #[derive(serde::Deserialize)]
     struct Known {
@@ -63,11 +44,10 @@ fn read() -> Vec<Program> {
     }
     let file: File = toml::from_str(include_str!("programs.toml")).expect("a test reads the file");
     let rule = |Known { keys, tag }| pb::PlacementRule { database: None, keys, tag, whole: false };
-    let program = |Entry { name, about, rules, rules_of_0_5 }| {
+    let program = |Entry { name, about, rules }| {
         let rules: Vec<pb::PlacementRule> = rules.into_iter().map(rule).collect();
         let placement = Placement::of(&rules).expect("a test reads the rules");
-        let former_rules = rules_of_0_5.map(|rules| rules.into_iter().map(rule).collect());
-        Program { name, about, rules, placement, former_rules }
+        Program { name, about, rules, placement }
     };
     file.program.into_iter().map(program).collect()
 }
@@ -80,18 +60,6 @@ mod tests {
     fn the_rules_of_all_programs_can_be_in_force_together() {
         let rules: Vec<_> = programs().iter().flat_map(|program| &program.rules).cloned().collect();
         assert!(rules.len() >= 7 && Placement::of(&rules).is_ok());
-    }
-
-    #[test]
-    fn a_name_stands_for_the_stored_rules_or_else_for_those_of_the_products_release() {
-        let bullmq = programs().iter().find(|program| program.name == "bullmq").expect("known");
-        let (old, new) =
-            (bullmq.former_rules.as_deref().expect("it had others"), &bullmq.rules[..]);
-        for (version, stored, expected) in
-            [(5, &[][..], old), (5, new, new), (6, &[], new), (6, old, old)]
-        {
-            assert_eq!(bullmq.rules_in(Compatibility::of_version(version), stored), expected);
-        }
     }
 
     #[test]

@@ -16,7 +16,6 @@ use super::limits::{
     NAME_BYTES_MAX, PASSWORDS_MAX, RULES_MAX, USER_BYTES_MAX, USERS_BYTES_MAX, USERS_MAX,
 };
 use super::refusal::Refusal;
-use super::version::{self, V5};
 use crate::State;
 
 /// The user of every connection before it logs in.
@@ -98,7 +97,6 @@ pub fn only_limits(edit: &pb::UserEdit) -> bool {
 }
 
 pub(super) fn change(data: &mut pb::State, change: &pb::UsersChange) -> Result<(), Refusal> {
-    version::need(data, V5, "users cannot be stored")?;
     check_request(change)?;
     let mut users = data.users.clone();
     change.remove.iter().for_each(|name| _ = users.remove(name));
@@ -209,6 +207,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::version::V5;
 
     fn set(name: &str, rules: &str) -> pb::UsersChange {
         let rules = rules.split_whitespace().map(str::to_owned).collect();
@@ -248,9 +247,6 @@ mod tests {
             assert_eq!(change(&mut data, &wrong).map_err(|it| it.code), Err(code));
             assert_eq!(data, with_shop());
         }
-        data.version = V5 - 1;
-        let early = change(&mut data, &set("other", "on"));
-        assert_eq!(early.map_err(|it| it.code), Err(Code::UnsupportedVersion));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Shorthands for creating changes.
 
+use codis_problems::{Phrase, Reason};
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 use pb::{PromoteStep, SlotStep};
@@ -9,6 +10,22 @@ pub(crate) const CLUSTER: u64 = 77;
 pub(crate) fn product(name: &str) -> Change {
     let (name, cluster) = (name.into(), CLUSTER);
     Change::ProductCreate(pb::ProductCreate { name, cluster, ..Default::default() })
+}
+
+/// A reason with these words; none if there are no words.
+pub(crate) fn code(text: &str) -> Option<Phrase> {
+    (!text.is_empty()).then(|| Reason::quote(text).into())
+}
+
+/// The English text of a stored reason.
+pub(crate) trait Text {
+    fn text(&self) -> String;
+}
+
+impl Text for Option<Phrase> {
+    fn text(&self) -> String {
+        codis_state::reasons::text_of(self.as_ref())
+    }
 }
 
 pub(crate) fn group(group: u32) -> Change {
@@ -97,7 +114,7 @@ pub(crate) fn step(slots: &[u32], step: SlotStep, phase_epoch: u64, reason: &str
         slots: slots.to_vec(),
         step: step.into(),
         phase_epoch,
-        reason: reason.into(),
+        reason_code: code(reason),
         ..Default::default()
     })
 }
@@ -107,11 +124,11 @@ pub(crate) fn promote(group: u32, target: &str) -> Change {
 }
 
 pub(crate) fn failover(group: u32, target: &str) -> Change {
-    let (target, reason) = (target.into(), "it is down".into());
+    let (target, reason_code) = (target.into(), code("it is down"));
     Change::GroupFailover(pb::GroupFailover {
         group,
         target,
-        reason,
+        reason_code,
         tick: 7,
         ..Default::default()
     })
@@ -127,16 +144,21 @@ pub(crate) fn promote_step(group: u32, epoch: u64, step: PromoteStep) -> Change 
 }
 
 pub(crate) fn promote_abort(group: u32, epoch: u64, reason: &str) -> Change {
-    Change::GroupPromoteAbort(pb::GroupPromoteAbort { group, epoch, reason: reason.into() })
+    Change::GroupPromoteAbort(pb::GroupPromoteAbort {
+        group,
+        epoch,
+        reason_code: code(reason),
+        ..Default::default()
+    })
 }
 
 pub(crate) fn promote_finish(group: u32, epoch: u64, not_following: &[(&str, &str)]) -> Change {
-    let owned = |(address, why): &(&str, &str)| ((*address).into(), (*why).into());
-    let not_following = not_following.iter().map(owned).collect();
+    let owned = |(address, why): &(&str, &str)| ((*address).into(), Reason::quote(why).into());
+    let not_following_code = not_following.iter().map(owned).collect();
     Change::GroupPromoteFinish(pb::GroupPromoteFinish {
         group,
         epoch,
-        not_following,
+        not_following_code,
         ..Default::default()
     })
 }
@@ -150,15 +172,20 @@ pub(crate) fn sync_run(address: &str, order: u64) -> Change {
 }
 
 pub(crate) fn sync_end(address: &str, order: u64, failure: &str) -> Change {
-    let (address, failure) = (address.into(), failure.into());
-    Change::GroupSyncFinish(pb::GroupSyncFinish { address, order, failure })
+    let (address, failure_code) = (address.into(), code(failure));
+    Change::GroupSyncFinish(pb::GroupSyncFinish {
+        address,
+        order,
+        failure_code,
+        ..Default::default()
+    })
 }
 
 /// A proxy `token` with its process, at an admin address made from `place`.
 pub(crate) fn registration(token: &str, place: u8, process: u64, epoch: u64) -> pb::ProxyRegister {
     pb::ProxyRegister {
         product: "demo".into(),
-        protocol: 1,
+        protocol: codis_state::VERSION,
         token: token.into(),
         admin_addr: format!("10.9.0.{place}:11080"),
         proxy_addr: format!("10.9.0.{place}:19000"),

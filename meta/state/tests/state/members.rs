@@ -68,6 +68,6 @@ fn hours_are_counted_once_and_forget_old_failures_of_promotions() {
     {
         cluster.ok(Change::HourPassed(pb::HourPassed { hours }));
         assert_eq!(cluster.state.data().hours, counted);
-        assert_eq!(!cluster.group(1).promotion_failure.is_empty(), is_known, "{hours}");
+        assert_eq!(!cluster.group(1).promotion_failure_code.text().is_empty(), is_known, "{hours}");
     }
 }

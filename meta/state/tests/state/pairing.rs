@@ -181,31 +181,22 @@ fn a_moment_has_the_id_of_the_last_loss_only_from_cluster_version_6_on() {
 }
 
 #[test]
-fn a_standby_takes_the_settings_that_applications_notice_unless_it_is_of_release_0_5() {
+fn a_standby_takes_the_settings_that_applications_notice() {
     use codis_state::pairing::settings;
     let set = |name: &str, value: &str| {
         Change::SettingsSet(pb::SettingsSet { values: [(name.into(), value.into())].into() })
     };
-    for (release, takes_them) in [("0.6", true), ("0.5", false)] {
-        let (mut west, mut east) = (primary(), standby());
-        west.ok(set("compatibility", release));
-        east.ok(set("compatibility", release));
-        west.ok(set("write_acks", "1"));
-        west.ok(set("failover_after", "9s"));
-        let of_west = settings::of(west.state.data());
-        let (moment, given) = (Some(moment(&[])), Some(of_west.clone()));
-        east.ok(step(Step::Release(Release { moment, settings: given, ..Default::default() })));
-        let differences = settings::differences(&of_west, &settings::of(east.state.data()));
-        let texts = Vec::from_iter(differences.iter().map(|note| &note.text));
-        if takes_them {
-            assert!(texts.is_empty(), "{texts:?}");
-            east.refused(Code::Standby, set("write_acks", "2"));
-        } else {
-            assert_eq!(texts, ["write_acks is 1 at the primary, but 0 at the standby"]);
-            east.ok(set("write_acks", "2"));
-        }
-        assert!(!east.state.data().settings.contains_key("failover_after"));
-    }
+    let (mut west, mut east) = (primary(), standby());
+    west.ok(set("write_acks", "1"));
+    west.ok(set("failover_after", "9s"));
+    let of_west = settings::of(west.state.data());
+    let (moment, given) = (Some(moment(&[])), Some(of_west.clone()));
+    east.ok(step(Step::Release(Release { moment, settings: given, ..Default::default() })));
+    let differences = settings::differences(&of_west, &settings::of(east.state.data()));
+    let texts = Vec::from_iter(differences.iter().map(|note| &note.text));
+    assert!(texts.is_empty(), "{texts:?}");
+    east.refused(Code::Standby, set("write_acks", "2"));
+    assert!(!east.state.data().settings.contains_key("failover_after"));
 }
 
 /// Records a loss of group 1, which is a cache.

@@ -31,7 +31,7 @@ fn a_promotion_locks_waits_switches_and_unlocks() {
     assert_eq!(order, [address(1, 3), address(1, 1), address(1, 2)]);
     cluster.ok(promote_finish(1, begun, &[(&address(1, 2), "it did not answer")]));
     assert_eq!(cluster.group(1).promotion, None);
-    assert_eq!(cluster.group(1).servers[2].sync_failure, "it did not answer");
+    assert_eq!(cluster.group(1).servers[2].sync_failure_code.text(), "it did not answer");
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn a_promotion_may_be_given_up_until_the_master_has_changed() {
     let first = cluster.ok(promote(1, &address(1, 2)));
     cluster.ok(promote_abort(1, first, "the replica is too far behind"));
     assert_eq!(cluster.seen(0), (Stable, 0, 1, false));
-    assert_eq!(cluster.group(1).promotion_failure, "the replica is too far behind");
+    assert_eq!(cluster.group(1).promotion_failure_code.text(), "the replica is too far behind");
     let second = cluster.ok(promote(1, &address(1, 2)));
     cluster.fence();
     cluster.ok(promote_step(1, second, Step::Prepared));
@@ -54,7 +54,7 @@ fn a_promotion_may_be_given_up_until_the_master_has_changed() {
     let sentence = cluster.refused(Code::PromotionPhase, promote_abort(1, third, "no"));
     assert!(sentence.contains("then promote 10.0.1.1:6379 back"), "{sentence}");
     cluster.ok(promote_finish(1, third, &[]));
-    assert_eq!(cluster.group(1).promotion_failure, "", "it succeeded in the end");
+    assert_eq!(cluster.group(1).promotion_failure_code.text(), "", "it succeeded in the end");
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_group_keeps_its_servers_while_its_master_changes() {
         cluster.refused(Code::PromotionUnderWay, change);
     }
     cluster.ok(promote_abort(1, begun, ""));
-    assert_eq!(cluster.group(1).promotion_failure, "no reason was given");
+    assert_eq!(cluster.group(1).promotion_failure_code.text(), "no reason was given");
     cluster.ok(sync_run(&address(1, 3), 1));
 }
 
@@ -167,7 +167,7 @@ fn a_failover_takes_precedence_over_slots_at_a_barrier() {
     cluster.ok(failover(1, &address(1, 2)));
     assert_eq!(cluster.seen(0), (Stable, 0, 1, true));
     let action = cluster.slot(0).action.clone().expect("it is still to move");
-    assert!(action.failure.contains("a new master"), "{}", action.failure);
+    assert!(action.failure_code.text().contains("a new master"), "{}", action.failure_code.text());
 }
 
 #[test]
@@ -184,7 +184,11 @@ fn absent_replicas_follow_later_unless_they_may_have_data_of_their_own() {
     assert!(previous.in_step, "it has handed over all its data");
     assert!(previous.deposed.as_ref().is_some_and(|deposed| deposed.spare && deposed.absent));
     assert_eq!(added.deposed, None);
-    assert!(added.sync_failure.contains("sync it when it is back"), "{}", added.sync_failure);
+    assert!(
+        added.sync_failure_code.text().contains("sync it when it is back"),
+        "{}",
+        added.sync_failure_code.text()
+    );
 }
 
 #[test]

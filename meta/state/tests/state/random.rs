@@ -325,13 +325,14 @@ impl Draw<'_> {
             32..48 => PlacementStep::Note,
             _ => forward,
         };
-        let reason = if self.rng.bool() { "why" } else { "" }.into();
+        let reason = if self.rng.bool() { "why" } else { "" };
         let (step, rules) = (step.into(), change.rules);
         let receipts = vec![pb::Receipt { group: 1, run_id: "run".into(), ..Default::default() }];
         Change::PlacementAdvance(pb::PlacementAdvance {
             step,
             phase_epoch,
-            reason,
+            reason: String::new(),
+            reason_code: code(reason),
             rules,
             receipts,
         })

@@ -2,8 +2,8 @@
 //!
 //! `released/` has a log for each released cluster version: what the tests of that release applied,
 //! with the outcome, the topology and the snapshot that its rules gave after each command. If this
-//! test fails, a released rule has changed. Do not record the log again: make the new rule depend
-//! on the cluster version, see `version.rs`.
+//! test fails, a released rule has changed. Do not record the log again: keep the old rule in the
+//! migration, see `version.rs`.
 //!
 //! `scripts/record-logs.sh` makes the log of a new release.
 
@@ -11,7 +11,9 @@ use std::path::Path;
 use std::process::Command;
 
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V4;
+use codis_state::reasons::{HasReasons as _, with_texts};
+use codis_state::settings::{self, SPECS};
+use codis_state::version::{V1, V4};
 use codis_state::{State, VERSION, invariants, topology};
 use pb::command::Change;
 use prost::Message as _;
@@ -58,78 +60,70 @@ fn logs() -> Vec<std::path::PathBuf> {
 #[test]
 fn the_log_of_each_release_gives_the_bytes_that_the_release_gave() {
     let commands: Vec<usize> = logs().iter().map(|path| replay(path, |_| ())).collect();
-    assert!(commands.len() >= 5 && commands.iter().all(|count| *count > 2000), "{commands:?}");
+    assert!(commands.len() >= 6 && commands.iter().all(|count| *count > 2000), "{commands:?}");
 }
 
 #[test]
-fn no_setting_joins_a_released_version() {
-    let specs = codis_state::settings::SPECS;
-    let counts =
-        [1, 2, 3, 4, 5].map(|version| specs.iter().filter(|it| it.since == version).count());
-    assert_eq!(counts, [20, 5, 1, 5, 1], "members of that release would refuse a new one");
-}
-
-#[test]
-fn raising_the_version_changes_no_route_and_no_setting() {
+fn raising_the_version_changes_no_route_and_only_the_defaults() {
     let change = Some(Change::VersionRaise(pb::VersionRaise {}));
     let raise = pb::Command { version: VERSION, change, ..Default::default() };
-    let settings = |state: &State| {
-        let value = |spec: codis_state::settings::Spec| {
-            codis_state::settings::text(state.data(), spec.setting).to_owned()
-        };
-        codis_state::settings::SPECS.map(value)
-    };
     for path in logs() {
-        let (mut seen, mut raised, mut is_older) = (0, 0, false);
+        let (mut seen, mut raised) = (0, 0);
         replay(&path, |before| {
             seen += 1;
-            is_older = before.version() < VERSION;
-            if seen % codis_testbed::sized(23, 7) != 0 || !is_older {
+            if seen % codis_testbed::sized(23, 7) != 0 || before.version() == VERSION {
                 return;
             }
             let mut after = State::from_snapshot(&before.snapshot()).unwrap();
             after.apply_command(u64::MAX, &raise);
-            if !before.may_raise() {
-                return assert!(after.snapshot() == before.snapshot());
-            }
             raised += 1;
             assert_eq!(after.version(), VERSION);
             assert_eq!(invariants::check(after.data()), Ok(()));
             assert_eq!(*after.topology(), topology::of(after.data()));
-            assert_eq!(settings(&after), settings(before));
-            let fails_over = after.topology().groups.iter().any(|group| group.failing_over);
-            if before.version() > V4 || before.version() == V4 && !fails_over {
-                let mut expected = before.topology().clone();
-                if let Some(rules) = &mut expected.rules {
-                    (rules.checks_functions, expected.epoch) = (true, expected.epoch + 1);
-                    rules.compatibility = before.version();
-                }
-                for (group, after) in expected.groups.iter_mut().zip(&after.topology().groups) {
-                    group.copies.clone_from(&after.copies);
-                }
-                return assert_eq!(*after.topology(), expected);
-            }
-            // Proxies only learn of rules, run ids, failovers and copies. One epoch begins.
-            let report = pb::ScriptKeys::Report.into();
-            let rules = (!before.topology().groups.is_empty())
-                .then(|| after.topology().rules.unwrap_or_default())
-                .map(|rules| pb::ProxyRules { script_keys: report, compatibility: V4, ..rules });
-            let epoch = before.epoch() + u64::from(rules.is_some());
-            let mut groups = before.topology().groups.clone();
-            for (group, after) in groups.iter_mut().zip(&after.topology().groups) {
-                group.failing_over = after.failing_over;
-                group.copies.clone_from(&after.copies);
-                group.run_id.clone_from(&before.data().groups[&group.id].servers[0].run_id);
-            }
-            assert_eq!(
-                *after.topology(),
-                pb::Topology { epoch, moves: None, rules, groups, ..before.topology().clone() }
-            );
+            assert_eq!(State::from_snapshot(&after.snapshot()).unwrap().data(), after.data());
+            assert_keeps_settings(before.data(), after.data());
+            assert_keeps_routes(before, &after);
+            let [old, new] = [before, &after].map(|it| with_texts(it.data().clone()));
+            assert_eq!(reasons(old), reasons(new));
         });
-        assert!(
-            raised > codis_testbed::sized(30, 100) || !is_older,
-            "{raised} states of {}",
-            path.display()
-        );
+        assert!(raised > codis_testbed::sized(30, 100), "{raised} states of {}", path.display());
+    }
+}
+
+fn reasons(mut data: pb::State) -> Vec<String> {
+    let mut all = Vec::new();
+    data.visit(&mut |text, _| all.push(text.clone()));
+    all
+}
+
+/// A value that an operator has set stays. Any other one is today's default.
+fn assert_keeps_settings(before: &pb::State, after: &pb::State) {
+    for spec in SPECS {
+        let wanted = match before.settings.get(spec.name) {
+            Some(value) => value,
+            None if spec.name == "maint_notifications" && before.version >= V4 => "false",
+            None => spec.default,
+        };
+        assert_eq!(settings::text(after, spec.setting), wanted, "{}", spec.name);
+    }
+}
+
+fn assert_keeps_routes(before: &State, after: &State) {
+    let (old, new) = (before.topology(), after.topology());
+    assert!((old.epoch..=old.epoch + 1).contains(&new.epoch));
+    assert_eq!((&old.placement, &old.users), (&new.placement, &new.users));
+    let servers = |all: &pb::Topology| {
+        let one = |it: &pb::TopologyGroup| (it.id, it.master.clone(), it.replicas.clone());
+        Vec::from_iter(all.groups.iter().map(one))
+    };
+    assert_eq!(servers(old), servers(new));
+    for (old, new) in old.slots.iter().zip(&new.slots) {
+        match old.kind() {
+            // No key has moved yet.
+            pb::SlotKind::Preparing if before.version() == V1 => {
+                assert_eq!((new.kind(), new.to), (pb::SlotKind::Stable, old.from));
+            }
+            _ => assert_eq!(old, new),
+        }
     }
 }

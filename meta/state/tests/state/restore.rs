@@ -63,7 +63,11 @@ fn a_restored_backup_has_the_same_groups_slots_and_rules() {
     assert_eq!(data.groups[&1], pb::Group { failover_epoch, ..backup.groups[&1].clone() });
     let server = &data.groups[&4].servers[1];
     assert_eq!(server.sync, None, "the other server may be the master by now");
-    assert!(server.sync_failure.contains("sync this one again"), "{}", server.sync_failure);
+    assert!(
+        server.sync_failure_code.text().contains("sync this one again"),
+        "{}",
+        server.sync_failure_code.text()
+    );
     assert_eq!(data.slots[2..], backup.slots[2..]);
     assert_eq!(data.slots[0].group, 2, "what has moved stays there");
     assert!(data.members_seen.keys().eq(&[1]), "the members are the new group's own");
@@ -108,10 +112,10 @@ fn after_a_restore_nothing_is_at_a_barrier_and_the_reason_is_shown() {
     let cluster = restored(&backup);
     let action = cluster.slot(1).action.as_ref().unwrap();
     assert!(matches!(action.phase, Some(Phase::Pending(_))));
-    assert!(!action.failure.is_empty());
+    assert!(!action.failure_code.text().is_empty());
     assert_eq!(cluster.group(3).promotion, None);
     assert_eq!(cluster.group(3).servers[0].address, address(3, 1));
-    assert!(!cluster.group(3).promotion_failure.is_empty());
+    assert!(!cluster.group(3).promotion_failure_code.text().is_empty());
 }
 
 #[test]

@@ -215,7 +215,8 @@ fn a_barrier_that_cannot_finish_rolls_back_and_keeps_the_reason() {
     let prepared = cluster.prepare(&[0]);
     cluster.ok(step(&[0], Step::RollBack, prepared, "proxy a did not answer"));
     assert_eq!(cluster.seen(0), (Stable, 0, 1, false));
-    let failure = |cluster: &Cluster| cluster.slot(0).action.clone().unwrap_or_default().failure;
+    let failure =
+        |cluster: &Cluster| cluster.slot(0).action.clone().unwrap_or_default().failure_code.text();
     assert_eq!(failure(&cluster), "proxy a did not answer");
     let again = cluster.prepare(&[0]);
     assert_eq!(failure(&cluster), "", "it may have been about keys that are copies now");
@@ -281,13 +282,16 @@ fn a_move_is_given_up_before_its_barrier_and_the_reason_is_kept_until_the_next()
     cluster.ok(step(&[1, 2], Step::GiveUp, 0, "it is gone"));
     for slot in [1, 2] {
         assert!(cluster.slot(slot).action.is_none());
-        assert_eq!((cluster.slot(slot).group, &*cluster.slot(slot).given_up), (1, "it is gone"));
+        assert_eq!(
+            (cluster.slot(slot).group, cluster.slot(slot).given_up_code.text()),
+            (1, "it is gone".into())
+        );
     }
     assert_eq!(cluster.slot(1).leftovers_at, [2], "copies may be there");
     cluster.ok(action(1, 1, 2));
-    assert_eq!(cluster.slot(1).given_up, "");
+    assert_eq!(cluster.slot(1).given_up_code.text(), "");
     cluster.ok(cancel(2, 2));
-    assert_eq!(cluster.slot(2).given_up, "", "an operator has seen it");
+    assert_eq!(cluster.slot(2).given_up_code.text(), "", "an operator has seen it");
     cluster.refused(Code::ActionPhase, cancel(2, 2));
 }
 
@@ -322,7 +326,8 @@ fn receipts_for_new_rules_stay_as_long_as_any_group_has_leftovers() {
         Change::PlacementAdvance(pb::PlacementAdvance {
             step,
             phase_epoch,
-            reason,
+            reason: String::new(),
+            reason_code: code(&reason),
             rules,
             receipts,
         })

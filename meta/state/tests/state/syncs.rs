@@ -25,14 +25,14 @@ fn a_failed_sync_keeps_its_reason_until_a_later_one_succeeds() {
     cluster.ok(sync(&replica));
     cluster.ok(sync_run(&replica, 1));
     cluster.ok(sync_end(&replica, 1, "wrong masterauth"));
-    assert_eq!(cluster.group(1).servers[1].sync_failure, "wrong masterauth");
+    assert_eq!(cluster.group(1).servers[1].sync_failure_code.text(), "wrong masterauth");
     cluster.ok(sync(&replica));
     cluster.ok(sync_end(&replica, 2, "given up before its turn"));
-    assert_eq!(cluster.group(1).servers[1].sync_failure, "given up before its turn");
+    assert_eq!(cluster.group(1).servers[1].sync_failure_code.text(), "given up before its turn");
     cluster.ok(sync(&replica));
     cluster.ok(sync_run(&replica, 3));
     cluster.ok(sync_end(&replica, 3, ""));
-    assert_eq!(cluster.group(1).servers[1].sync_failure, "");
+    assert_eq!(cluster.group(1).servers[1].sync_failure_code.text(), "");
 }
 
 #[test]

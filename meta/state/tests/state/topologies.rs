@@ -150,7 +150,7 @@ fn proxies_are_told_how_to_treat_scripts_and_whether_a_dead_master_is_replaced()
         followed.rules.map(|rules| (rules.script_keys(), rules.manual_failover))
     };
     let refuse = pb::ScriptKeys::Refuse;
-    assert_eq!(rules_after(group(2)), Some((pb::ScriptKeys::Report, false)));
+    assert_eq!(rules_after(group(2)), Some((refuse, false)));
     assert_eq!(rules_after(set(&[("script_keys", "off")])), Some((pb::ScriptKeys::Off, false)));
     assert_eq!(rules_after(set(&[("script_keys", "refuse")])), Some((refuse, false)));
     assert_eq!(rules_after(set(&[("failover_after", "0")])), Some((refuse, true)));

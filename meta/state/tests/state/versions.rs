@@ -1,9 +1,12 @@
 //! What holds while a group has an older cluster version, and when that rises.
 
+use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
-use codis_state::placement::{Placement, whole_database};
-use codis_state::version::{V1, V2, V3};
-use codis_state::{State, UndoneMove, VERSION};
+use codis_state::migration::UndoneMove;
+use codis_state::migration::settings::groups_that_need_outside_replicas;
+use codis_state::settings::{self, Setting};
+use codis_state::version::{PREVIOUS, V1, V2, V3, V4};
+use codis_state::{State, VERSION};
 use pb::RefusalCode as Code;
 use pb::SlotStep as Step;
 use pb::command::Change;
@@ -30,7 +33,19 @@ impl Group {
         old
     }
 
-    /// The same, with slots 0 and 1 migrating to group 2. Returns the epoch of that phase too.
+    /// Of a later version, with all slots on group 1, which has one replica.
+    fn of_version(version: u32) -> Self {
+        let mut old = Self { state: State::new(), index: 0 };
+        let servers = [server(1, "a:1"), server(1, "a:2")];
+        for change in
+            [product("demo"), group(1)].into_iter().chain(servers).chain([assign(0, 1023, 1)])
+        {
+            old.apply(&pb::Command { version, ..command(change) }).unwrap();
+        }
+        old
+    }
+
+    /// Of version 1, with slots 0 and 1 migrating to group 2. Returns the epoch of that phase too.
     fn migrating() -> (Self, u64) {
         let mut old = Self::of_v1();
         old.old(action(0, 1, 2)).unwrap();
@@ -95,27 +110,62 @@ fn the_command_that_creates_the_product_decides_the_version() {
 }
 
 #[test]
-fn no_older_member_or_proxy_takes_a_whole_database_for_another_rule() {
-    let mut group = Group { state: State::new(), index: 0 };
-    let add = vec![whole_database(1)];
-    let edit = Change::PlacementEdit(pb::PlacementEdit { add, ..Default::default() });
-    group.old(product("demo")).unwrap();
-    assert_eq!(group.newest(edit.clone()), Err(Code::UnsupportedVersion));
-    group.raise().unwrap();
-    group.newest(edit).unwrap();
+fn a_state_before_the_previous_version_needs_the_migration() {
+    assert!(!State::new().needs_migration());
+    assert!(!Group::of_version(PREVIOUS).state.needs_migration());
+    for mut old in [Group::of_v1(), Group::of_version(PREVIOUS - 1)] {
+        assert!(old.state.needs_migration());
+        old.raise().unwrap();
+        assert!(!old.state.needs_migration() && codis_state::is_upgraded(old.state.data()));
+    }
+}
 
-    let mut rules = group.state.topology().placement.clone();
-    assert!(Placement::of(&rules).unwrap().of_whole(1).is_some());
-    rules[0].whole = false;
-    assert!(Placement::of(&rules).is_err(), "so an older proxy reads it");
-    let old = pb::ProxyRegister { product: "demo".into(), protocol: 4, ..Default::default() };
-    assert_eq!(group.newest(Change::ProxyRegister(old)), Err(Code::ProxyTooOld));
+#[test]
+fn a_proxy_of_the_previous_release_is_refused_after_the_upgrade_and_an_older_one_at_once() {
+    let register = |protocol| {
+        Change::ProxyRegister(pb::ProxyRegister { protocol, ..registration("p", 1, 5, 0) })
+    };
+    let mut group = Group::of_version(PREVIOUS);
+    let refusal = group.state.stamp(&mut command(register(PREVIOUS - 1))).unwrap_err();
+    assert_eq!(refusal.code, Code::ProxyTooOld);
+    assert!(refusal.message.contains("stop all members and proxies"), "{}", refusal.message);
+    group.newest(register(PREVIOUS)).unwrap();
+    group.raise().unwrap();
+    assert_eq!(group.newest(register(PREVIOUS)), Err(Code::ProxyTooOld));
+    // The member that proposes it may not know yet that the version has risen.
+    let late = pb::Command { version: PREVIOUS, ..command(register(PREVIOUS)) };
+    assert_eq!(group.apply(&late), Err(Code::ProxyTooOld));
+    group.newest(register(VERSION)).unwrap();
+}
+
+#[test]
+fn a_reason_is_stored_as_text_until_the_upgrade_has_finished_and_then_as_a_code() {
+    let mut group = Group::of_version(PREVIOUS);
+    let why = reason!(Silent { server: "a:2", reason: reason!(ConnectionRefused {}) });
+    let abort = |group: &mut Group| {
+        let epoch = group.newest(promote(1, "a:2")).unwrap();
+        let reason_code = Some(why.clone().into());
+        let abort = pb::GroupPromoteAbort { group: 1, epoch, reason_code, ..Default::default() };
+        group.newest(Change::GroupPromoteAbort(abort)).unwrap();
+        let failure = group.state.data().groups[&1].promotion_failure_code.as_ref();
+        assert!(codis_state::reasons::is_stored(failure, Some(&why)));
+        group.stored().groups.remove(&1).unwrap()
+    };
+    let text = "a:2 does not answer (connection refused)";
+    let stored = abort(&mut group);
+    assert_eq!((&*stored.promotion_failure, stored.promotion_failure_code), (text, None));
+    group.raise().unwrap();
+    assert_eq!(group.stored().groups[&1].promotion_failure_code, code(text));
+    let stored = abort(&mut group);
+    assert_eq!(stored.promotion_failure, "");
+    assert_eq!(stored.promotion_failure_code.text(), text);
+    assert_eq!(stored.promotion_failure_code.unwrap().code, "reason.Silent");
 }
 
 #[test]
 fn changes_and_settings_that_older_members_lack_wait_for_the_version() {
     let mut old = Group::of_v1();
-    assert_eq!(old.newest(failover(1, "a:2")), Err(Code::UnsupportedVersion));
+    assert_eq!(old.newest(failover(1, "a:2")), Err(Code::Malformed));
     assert_eq!(old.newest(set(&[("write_acks", "1")])), Err(Code::SettingUnknown));
     old.raise().unwrap();
     old.newest(set(&[("write_acks", "1")])).unwrap();
@@ -145,32 +195,16 @@ fn what_the_third_release_lacks_waits_for_version_4() {
 }
 
 #[test]
-fn this_release_stores_under_version_1_what_that_release_would_store() {
-    let (mut old, mut mixed) = (Group::of_v1(), Group::of_v1());
-    let register = |process| {
-        let proxy = registration("p", 1, process, 0);
-        Change::ProxyRegister(pb::ProxyRegister { start_unix_ms: 77, ..proxy })
-    };
-    let stopped = pb::ProxyOffline { token: "p".into(), stopped: true, ..Default::default() };
-    old.old(server(2, "b:2")).unwrap();
-    old.old(register(0)).unwrap();
-    old.old(Change::ProxyOffline(pb::ProxyOffline { start_unix_ms: 77, ..stopped })).unwrap();
-    mixed.newest(server_in_run(2, "b:2", "run")).unwrap();
-    mixed.newest(register(5)).unwrap();
-    mixed.newest(gone("p", 77, true)).unwrap();
-    assert_eq!(mixed.stored(), old.stored());
-}
-
-#[test]
-fn the_version_does_not_rise_at_a_barrier_of_the_old_rules() {
+fn the_migration_queues_a_move_at_its_barrier_again_because_it_has_copied_no_key() {
     let mut old = Group::of_v1();
-    let epoch = old.old(promote(1, "a:2")).unwrap();
-    assert_eq!(old.raise(), Err(Code::PromotionUnderWay));
-    old.old(promote_abort(1, epoch, "late")).unwrap();
     old.old(action(0, 0, 2)).unwrap();
     old.old(step(&[0], Step::Prepare, 0, "")).unwrap();
-    assert_eq!(old.raise(), Err(Code::SlotBusy));
-    assert_eq!(old.state.version(), V1);
+    let raise = command(Change::VersionRaise(pb::VersionRaise {}));
+    assert_eq!(old.apply(&pb::Command { version: PREVIOUS, ..raise }), Err(Code::SlotBusy));
+    old.raise().unwrap();
+    let slot = &old.state.data().slots[0];
+    let phase = slot.action.as_ref().and_then(|action| action.phase);
+    assert!(slot.group == 1 && matches!(phase, Some(pb::slot_action::Phase::Pending(_))));
 }
 
 #[test]
@@ -186,7 +220,7 @@ fn a_migrating_slot_can_only_be_completed_after_the_version_has_risen() {
 }
 
 #[test]
-fn a_backup_of_version_1_keeps_its_migrating_slots_and_its_settings() {
+fn a_backup_of_version_1_keeps_its_migrating_slots_and_gets_todays_defaults() {
     let (old, since) = Group::migrating();
     let mut new = Group { state: State::new(), index: 0 };
     new.newest(product("demo")).unwrap();
@@ -194,16 +228,7 @@ fn a_backup_of_version_1_keeps_its_migrating_slots_and_its_settings() {
     let data = new.state.data();
     assert_eq!(codis_state::actions::migrating_since(&data.slots[0]), Some(since));
     assert_eq!((data.version, data.has_served), (VERSION, true));
-    assert_eq!(data.settings["migration_async_numkeys"], "500");
-}
-
-#[test]
-fn a_proxy_that_cannot_read_sealed_fences_is_refused_once_the_version_has_risen() {
-    let mut old = Group::of_v1();
-    let first = pb::ProxyRegister { protocol: 1, ..registration("p", 1, 0, 0) };
-    old.newest(Change::ProxyRegister(first.clone())).unwrap();
-    old.raise().unwrap();
-    assert_eq!(old.newest(Change::ProxyRegister(first)), Err(Code::ProxyTooOld));
+    assert_eq!(data.settings, [].into());
 }
 
 #[test]
@@ -219,23 +244,64 @@ fn a_log_that_the_second_release_has_continued_is_read_as_that_release_read_it()
 }
 
 #[test]
-fn the_default_of_a_setting_follows_the_compatibility_and_a_given_value_stays() {
-    use codis_state::settings::{Setting, text};
-    let mut group = Group::of_v1();
+fn the_upgrade_drops_removed_settings_with_one_line_each_and_brings_todays_defaults() {
+    let mut group = Group::of_version(PREVIOUS);
+    let old = [("compatibility", "0.4"), ("migration_batch_time", "1ms"), ("failover_after", "5s")];
+    group.newest(set(&old)).unwrap();
+    let values = |group: &Group| {
+        [Setting::FailoverAfter, Setting::FailoverBusyWait, Setting::ScriptKeys]
+            .map(|setting| settings::text(group.state.data(), setting).to_owned())
+    };
+    assert_eq!(values(&group), ["5s", "30s", "report"]);
+    let raise = command(Change::VersionRaise(pb::VersionRaise {}));
+    let notes = group.state.migration_notes(&pb::Command { version: VERSION, ..raise });
+    assert_eq!(
+        notes,
+        [
+            "compatibility = \"0.4\" is skipped, because this setting has been removed",
+            "migration_batch_time = \"1ms\" is skipped, because this setting has been removed",
+        ]
+    );
     group.raise().unwrap();
-    for (name, value, expected) in [
-        ("failover_after", "5s", ["0.4", "30s"]),
-        ("compatibility", "0.5", ["0.5", "10s"]),
-        ("failover_busy_wait", "10s", ["0.5", "10s"]),
-        ("compatibility", "0.4", ["0.4", "10s"]),
-        ("failover_busy_wait", "", ["0.4", "30s"]),
-        ("compatibility", "", ["0.6", "10s"]),
+    assert_eq!(values(&group), ["5s", "10s", "refuse"]);
+    assert_eq!(
+        Vec::from_iter(group.stored().settings.into_keys()),
+        ["failover_after", "maint_notifications"]
+    );
+    assert_eq!(group.newest(set(&old)), Err(Code::SettingUnknown));
+}
+
+#[test]
+fn the_upgrade_lowers_write_acks_only_where_it_has_counted_replicas_outside_the_group() {
+    for (version, compatibility, acks, expected) in [
+        (V4, "", "2", 1),
+        (PREVIOUS, "0.4", "2", 1),
+        (PREVIOUS, "0.4", "1", 1),
+        (PREVIOUS, "0.5", "2", 2),
+        (PREVIOUS, "", "2", 2),
     ] {
-        let values = [(name.to_owned(), value.to_owned())].into();
-        group.newest(Change::SettingsSet(pb::SettingsSet { values })).unwrap();
+        let mut group = Group::of_version(version);
+        group.newest(set(&[("write_acks", acks)])).unwrap();
+        if !compatibility.is_empty() {
+            group.newest(set(&[("compatibility", compatibility)])).unwrap();
+        }
         group.raise().unwrap();
-        let state = State::from_snapshot(&group.state.snapshot()).unwrap();
-        let settings = [Setting::Compatibility, Setting::FailoverBusyWait];
-        assert_eq!(settings.map(|setting| text(state.data(), setting)), expected, "{name}={value}");
+        assert_eq!(
+            group.state.topology().groups[0].write_acks,
+            expected,
+            "{version} {compatibility}"
+        );
     }
+}
+
+#[test]
+fn the_upgrade_waits_while_an_outside_replica_may_stand_in_for_one_that_is_down() {
+    let mut group = Group::of_version(PREVIOUS);
+    group.newest(set(&[("write_acks", "1")])).unwrap();
+    assert_eq!(groups_that_need_outside_replicas(group.state.data()), [0; 0]);
+    group.newest(set(&[("compatibility", "0.4")])).unwrap();
+    assert_eq!(groups_that_need_outside_replicas(group.state.data()), [1]);
+    let in_step = [("a:2".to_owned(), true)].into();
+    group.newest(Change::ServersSeen(pb::ServersSeen { in_step, ..Default::default() })).unwrap();
+    assert_eq!(groups_that_need_outside_replicas(group.state.data()), [0; 0]);
 }

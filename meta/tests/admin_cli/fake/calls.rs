@@ -505,48 +505,6 @@ impl Admin for Fake {
         Err(Status::unimplemented("it is tested with real servers"))
     }
 
-    async fn create_group(
-        &self,
-        _: Request<pb::CreateGroupRequest>,
-    ) -> Result<Response<pb::Changed>, Status> {
-        Err(Status::unimplemented("codis-admin calls Change"))
-    }
-
-    async fn remove_group(
-        &self,
-        _: Request<pb::RemoveGroupRequest>,
-    ) -> Result<Response<pb::Changed>, Status> {
-        Err(Status::unimplemented("codis-admin calls Change"))
-    }
-
-    async fn remove_server(
-        &self,
-        _: Request<pb::RemoveServerRequest>,
-    ) -> Result<Response<pb::Changed>, Status> {
-        Err(Status::unimplemented("codis-admin calls Change"))
-    }
-
-    async fn set_replica_reads(
-        &self,
-        _: Request<pb::SetReplicaReadsRequest>,
-    ) -> Result<Response<pb::Changed>, Status> {
-        Err(Status::unimplemented("codis-admin calls Change"))
-    }
-
-    async fn offline_slots(
-        &self,
-        _: Request<pb::OfflineSlotsRequest>,
-    ) -> Result<Response<pb::Changed>, Status> {
-        Err(Status::unimplemented("codis-admin calls Change"))
-    }
-
-    async fn cancel_slots(
-        &self,
-        _: Request<pb::CancelSlotsRequest>,
-    ) -> Result<Response<pb::Changed>, Status> {
-        Err(Status::unimplemented("codis-admin calls Change"))
-    }
-
     async fn get_shape(
         &self,
         _: Request<pb::GetShapeRequest>,

@@ -80,7 +80,7 @@ users = [
   "memoryLimit" (include "codis.bytes" (dig "limits" "memory" 0 ($server.resources | default dict)) | int64)
   "podTemplate" (include "codis.serverChecksum" (omit . "IsHook"))
   "passwordChecksum" $checksum
-  "allowDowntime" $server.allowDowntime
+  "allowDowntime" (not (empty $server.allowDowntime))
   "allowEviction" (not (empty $server.allowEviction))
   "userPasswords" $passwords
   "schedule" $schedule
@@ -128,16 +128,6 @@ volumes:
 {{- end }}
 {{- end }}
 
-{{- define "codis.applyCommand" -}}
-command:
-  - sh
-  - -c
-  - |
-    codis-admin help helm >/dev/null 2>&1 && exec codis-admin --timeout=120 helm {{ . }}
-    echo "error: these programs are older than the chart: set image to a newer release" >&2
-    exit 1
-{{- end }}
-
 {{/* The pod of a Job that runs `codis-admin helm`. Takes the root and the subcommand. */}}
 {{- define "codis.applyPod" -}}
 {{- $root := first . -}}
@@ -145,5 +135,5 @@ metadata:
   labels: { {{- include "codis.label" (print $root.Release.Name "-apply") -}} }
 spec:
   restartPolicy: Never
-  {{- include "codis.adminPod" (list $root "apply" (include "codis.applyCommand" (last .))) | nindent 2 }}
+  {{- include "codis.adminPod" (list $root "apply" (printf "command: [codis-admin, --timeout=120, helm, %s]" (last .))) | nindent 2 }}
 {{- end }}

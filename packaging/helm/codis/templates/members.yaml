@@ -3,9 +3,8 @@
 {{- if and $old (ne (contains "/etc/codis-tls/" $old) (not (empty .Values.tls.enabled))) }}
   {{- fail "tls.enabled cannot change after the installation: keep it, or import the data into a new release" }}
 {{- end }}
-{{- /* A template cannot ask the product for its `compatibility`. The chart of 0.4 had no ConfigMap of zones. */}}
 {{- $zones := lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-zones") }}
-{{- $spread := ternary "preferred" (dig "data" "meta.antiAffinity" "" $zones) (and (ne $old "") (empty $zones)) -}}
+{{- $spread := dig "data" "meta.antiAffinity" "" $zones -}}
 # The metadata group. Each member has its own volume.
 apiVersion: v1
 kind: ConfigMap
@@ -41,7 +40,7 @@ data:
   {{- (.Files.Glob "files/zone.sh").AsConfig | nindent 2 }}
   nodes: | {{- include "set lookUpZones=false if you may not list nodes" . | nindent 4 }}
   {{- with $spread }}
-  # The default for later upgrades. Members from 0.4 may have too few nodes, or volumes on the same one.
+  # An earlier chart has recorded this default. These members may have their volumes on the same node.
   meta.antiAffinity: {{ . }}
   {{- end }}
 ---

@@ -156,7 +156,7 @@ impl Driver {
             groups: groups.collect(),
             slots: slots.collect(),
             placement: Arc::new(Placement::of(&rules).unwrap_or_default()),
-            is_v1: false,
+            has_plain_fences: false,
             copies: Default::default(),
             users: user.map(limited_default).unwrap_or_default(),
             rules: Default::default(),

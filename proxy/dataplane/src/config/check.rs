@@ -9,8 +9,14 @@ use crate::figures::Version;
 use crate::users::User;
 use codis_config::fits_header;
 use codis_service::config::{Configuration, Fault, Table};
+use codis_state::migration::settings::{is_removed, skip_note};
 
 impl Configuration for ProxyConfig {
+    fn skip_note(&self, key: &str, value: &str) -> Option<String> {
+        // The settings of the product were never keys of this file.
+        skip_note(key, value).filter(|_| !is_removed(key))
+    }
+
     fn check(&self) -> Vec<Fault> {
         let mut found = self.out_of_range();
         names(self, &mut found);

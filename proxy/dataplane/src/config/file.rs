@@ -2,7 +2,6 @@
 
 use super::{ConfigError, Key, ProxyConfig};
 use codis_service::config::{self, Configuration, Fault, Setting};
-use codis_state::compatibility::Compatibility;
 use serde_json::Value;
 use std::path::Path;
 
@@ -49,13 +48,6 @@ impl ProxyConfig {
     #[must_use]
     pub fn fixed_redis_version(&self) -> Option<&str> {
         Some(self.session_redis_version.as_str()).filter(|version| *version != "auto")
-    }
-
-    /// The settings with the values that `"auto"` stands for in a product.
-    #[must_use]
-    pub fn in_effect(&self, compatibility: Compatibility) -> Self {
-        let default = config::Period(compatibility.ping_timeout());
-        Self { backend_ping_timeout: self.backend_ping_timeout.or(Some(default)), ..self.clone() }
     }
 
     /// The `config` object of Codis's `/proxy` page: see [`config::to_json`].

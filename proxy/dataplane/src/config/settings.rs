@@ -11,7 +11,7 @@ use super::listen::ProtoType;
 use super::switch::Switch;
 use super::transactions::Transactions;
 use crate::users::Users;
-use codis_service::config::{AutoOr, ByteSize, MemoryLimit, Period, Secret, SlowThreshold, ZeroOr};
+use codis_service::config::{ByteSize, MemoryLimit, Period, Secret, SlowThreshold, ZeroOr};
 use codis_service::settings;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -168,9 +168,8 @@ settings! {
         (Live, Tuning) backend_ping_period: Period = Period::from_secs(5), in ANY_TIME;
         /// How long a server may send no reply at all, not even to PING, before the requests that
         /// wait for it fail. 0 for no limit. A server that may be busy with a request of this proxy
-        /// gets more time. "auto" is 0, or 1s if the product's `compatibility` is 0.4. See
-        /// docs/operating/proxies.md#server-failures.
-        (Live, Tuning) backend_ping_timeout: Option<Period> = None, in AutoOr(ANY_TIME);
+        /// gets more time. See docs/operating/proxies.md#server-failures.
+        (Live, Tuning) backend_ping_timeout: Period = Period::from_secs(0), in ANY_TIME;
         /// How long requests wait for a replica to take the place of a master that is down. 0 fails
         /// them at once, and sends no read to a master twice. See
         /// docs/operating/failover.md#what-clients-notice.

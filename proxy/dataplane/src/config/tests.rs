@@ -586,12 +586,13 @@ fn a_time_that_may_mean_months_means_minutes_and_is_reported_in_a_file() {
 }
 
 #[test]
-fn only_a_ping_timeout_that_is_not_set_follows_the_product() {
-    use codis_state::compatibility::Compatibility;
-    for (value, seconds) in [("\"auto\"", [1, 0]), ("0", [0, 0]), ("\"1s\"", [1, 1])] {
-        let config = config(&format!("backend_ping_timeout = {value}"));
-        let timeout = |version| config.in_effect(Compatibility::of_version(version));
-        let found = [4, 5].map(|version| timeout(version).backend_ping_timeout);
-        assert_eq!(found, seconds.map(|seconds| Some(Period::from_secs(seconds))), "{value}");
-    }
+fn a_value_that_release_0_6_has_written_is_skipped_with_one_line() {
+    let loaded =
+        parse("\nbackend_ping_timeout = \"auto\"\n", "proxy.toml").expect("it is accepted");
+    assert_eq!(loaded.config, ProxyConfig::default());
+    let line = "proxy.toml:2: backend_ping_timeout = \"auto\" is skipped, because this value has \
+                been removed";
+    assert_eq!(loaded.warnings, [line]);
+    assert_eq!(config("backend_ping_timeout = \"1s\"").backend_ping_timeout, Period::from_secs(1));
+    assert!(parse("compatibility = \"0.4\"", "proxy.toml").is_err(), "it was never a key");
 }

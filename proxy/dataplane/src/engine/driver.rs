@@ -48,13 +48,10 @@ impl Engine {
 
     /// Sets what clients are told about the product's proxies.
     pub fn on_view(&mut self, view: &Arc<View>) {
-        self.core.needs_long_cursors = view.needs_long_cursors;
         self.core.tags.list(&view.replicas);
         if let Some(change) = self.modes.on_view(&mut self.core, view) {
             self.pubsub.disconnect_deprived(&mut self.core, |it, slot| change.deprives(it, slot));
-            if self.core.compatibility().ends_shard_subscriptions() {
-                self.pubsub.end_moved(&mut self.core, |it, slot| change.ending(it, slot));
-            }
+            self.pubsub.end_moved(&mut self.core, |it, slot| change.ending(it, slot));
         }
         self.handle_events();
     }

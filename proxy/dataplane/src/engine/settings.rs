@@ -55,8 +55,8 @@ pub struct Settings {
     pub reconnect_us_max: u64,
     /// See `backend_ping_period`; 0 for never.
     pub ping_us: u64,
-    /// See `backend_ping_timeout`; 0 for no timeout, `None` for the product's default.
-    pub ping_timeout_us: Option<u64>,
+    /// See `backend_ping_timeout`; 0 for no timeout.
+    pub ping_timeout_us: u64,
     /// After this time without a reply, a server counts as silent; 0 for never. Only tests change
     /// it.
     pub silent_us: u64,
@@ -143,7 +143,7 @@ impl Settings {
             connect_timeout_us: us(config.backend_connect_timeout.0),
             reconnect_us_max: us(config.backend_reconnect_max.0),
             ping_us: us(config.backend_ping_period.0),
-            ping_timeout_us: config.backend_ping_timeout.map(|time| us(time.0)),
+            ping_timeout_us: us(config.backend_ping_timeout.0),
             silent_us: 500_000,
             late_us: 50_000,
             shards: 1,

@@ -153,7 +153,7 @@ fn one_group(epoch: u64, master: &str, replicas: &[&str]) -> Arc<Topology> {
         }],
         slots: vec![slot; SLOT_COUNT],
         placement: Arc::default(),
-        is_v1: false,
+        has_plain_fences: false,
         copies: Default::default(),
         users: Default::default(),
         rules: Default::default(),

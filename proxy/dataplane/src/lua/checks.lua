@@ -145,7 +145,6 @@ local function __codis_refusal(name, kind, other)
     state.note = 'reported: ' .. text
   else
     local is_refused = is_copy or state.mode == '!'
-      or state.mode == '+' and kind ~= 'list' and kind ~= 'all'
     state.note = state.note or is_refused and text or 'reported: ' .. text
     if is_refused then return text end
   end
@@ -359,7 +358,7 @@ return result
 
 --- register
 -- Registers each function twice: without checks, and as a twin that takes a context. A library
--- has no global but `redis` while it is loaded. `__codis_description` stands for that of a twin.
+-- has no global but `redis` while it is loaded.
 local function __codis_register(register)
   return function(...)
     local about, callback, more = ...
@@ -374,8 +373,7 @@ local function __codis_register(register)
       return callback(keys, args)
     end
     register(about)
-    local description = about.description
-    about.function_name, about.description = '__codis_' .. name, __codis_description
+    about.function_name = '__codis_' .. name
     about.callback = function(keys, args)
       __codis_context, __codis_state, __codis_keys = table.remove(args) or '', nil, {}
       for i = 1, #keys do __codis_keys[i] = keys[i] end
@@ -383,6 +381,6 @@ local function __codis_register(register)
       __codis_end
     end
     register(about)
-    about.function_name, about.callback, about.description = name, callback, description
+    about.function_name, about.callback = name, callback
   end
 end

@@ -40,8 +40,6 @@ pub(crate) enum Refuses {
     Nothing = b'?',
     /// Nothing either, because the call is only watched.
     NothingYet = b'~',
-    /// Keys and channels, but not commands that list or flush keys.
-    Names = b'+',
     All = b'!',
 }
 

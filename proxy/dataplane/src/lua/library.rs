@@ -13,26 +13,9 @@ use memchr::memmem;
 /// What the name of a twin begins with.
 pub(crate) const TWIN: &[u8] = b"__codis_";
 
-/// The description of the twins in a library that has run without checks until the leader came.
-pub(crate) const ADDED: &[u8] = b"checks added by the leader";
-
 /// A library with checks. `None` if they would miss something, or it is too large or invalid.
-pub(crate) fn with_checks(library: &[u8]) -> Option<Vec<u8>> {
-    rewritten(library, b"description")
-}
-
-/// A library with checks, for the leader to replace one with none or with older ones. `None` if it
-/// cannot have any.
 #[must_use]
-pub fn with_added_checks(library: &[u8]) -> Option<Vec<u8>> {
-    match original(library) == library {
-        true => rewritten(library, &[b"'", ADDED, b"'"].concat()),
-        false => with_checks(library),
-    }
-}
-
-/// `description` is the Lua expression for that of each twin.
-fn rewritten(library: &[u8], description: &[u8]) -> Option<Vec<u8>> {
+pub fn with_checks(library: &[u8]) -> Option<Vec<u8>> {
     let library = Some(original(library)).filter(|code| code.len() <= CHECKED_BYTES_MAX)?;
     let (shebang, code) = split_shebang(library).filter(|(shebang, _)| is_lua(shebang))?;
     let facts = parse::facts_of(code).filter(|facts| !facts.hides_code() && !facts.takes_dots)?;
@@ -48,12 +31,11 @@ fn rewritten(library: &[u8], description: &[u8]) -> Option<Vec<u8>> {
     while memmem::find(library, &close).is_some() {
         close.resize(2 * close.len(), b'=');
     }
-    let register = replaced(part("register"), b"__codis_description", description);
     let text = [
         shebang,
         b"local __codis_context,__codis_state,__codis_keys='' ",
         &replaced(&checks, b"__codis_rules", b"cjson.decode(state.rest)"),
-        &replaced(&register, b"__codis_end", part("end")),
+        &replaced(part("register"), b"__codis_end", part("end")),
         AFTER_CHECKS,
         &marked(code, &plan.checks),
         b"\nend)()\n--[",

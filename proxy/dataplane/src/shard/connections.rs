@@ -256,7 +256,7 @@ mod tests {
             groups,
             slots,
             placement: Arc::default(),
-            is_v1: false,
+            has_plain_fences: false,
             copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),

@@ -37,7 +37,7 @@ impl Running {
             }],
             slots: vec![slot; crate::slots::SLOT_COUNT],
             placement: Arc::default(),
-            is_v1: false,
+            has_plain_fences: false,
             copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),

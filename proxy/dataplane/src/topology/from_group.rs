@@ -12,7 +12,6 @@ use crate::slots::SLOT_COUNT;
 use crate::users::CentralUsers;
 use codis_conventions::identity::GROUP_ID_MAX;
 use codis_proto::meta::v1 as pb;
-use codis_state::compatibility::Compatibility;
 use codis_state::placement::Placement;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -91,18 +90,14 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
         slots: slots.map(|(id, slot)| read_slot(id, slot, &named)).collect::<Result<_, _>>()?,
         groups: named.iter().map(|group| read_group(topology, group, datacenter)).collect(),
         placement: Arc::new(Placement::of(&topology.placement).map_err(NotATopology::Placement)?),
-        is_v1: topology.moves.is_some(),
+        has_plain_fences: topology.moves.is_some(),
         users: CentralUsers::of(topology),
         rules: Rules {
             script_keys: rules.script_keys(),
             collects_misplaced: rules.collects_misplaced,
-            checks_functions: rules.checks_functions,
-            // That field is set from cluster version 6 on.
-            kills_everywhere: rules.compatibility != 0,
             access: rules.access(),
             manual_failover: rules.manual_failover,
             maint_notifications: rules.maint_notifications,
-            compatibility: Compatibility::of_topology(topology),
         },
     })
 }

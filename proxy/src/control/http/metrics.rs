@@ -7,7 +7,6 @@
 //! Most metrics are rows of [`codis_dataplane::stats`]. Those here are not plain sums over
 //! connections.
 
-use super::super::deprecated;
 use super::super::state::{Snapshot, State};
 use super::super::totals::{STATES, shard_ops};
 use super::super::{CODIS_VERSION, REDIS_COMPATIBLE_VERSION};
@@ -154,7 +153,6 @@ fn shards(page: &mut Page, snapshot: &Snapshot) {
     let shards = || labels.iter().map(<[_; 1]>::as_slice).zip(&snapshot.shards);
     families(page, OF_SHARDS, shards);
     families(page, ShardMetrics::METRICS, || shards().map(|(of, shard)| (of, &shard.metrics)));
-    families(page, deprecated::RETIRED, || shards().map(|(of, shard)| (of, &shard.metrics)));
     families(page, PubsubStats::METRICS, || shards().map(|(of, shard)| (of, &shard.pubsub)));
     let name = "codis_sessions_cut_total";
     page.begin(Kind::Counter, name, "Sessions closed by a limit or a timeout.");

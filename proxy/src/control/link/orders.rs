@@ -46,7 +46,7 @@ async fn carry_out(state: &State, what: Option<What>) -> Result<wire::Done, Stri
         }
         Some(What::AddChecks(code)) => {
             // A large library must not delay a topology.
-            let rewrite = move || codis_dataplane::with_added_checks(&code);
+            let rewrite = move || codis_dataplane::library_with_checks(&code);
             let library = spawn_blocking(rewrite).await.map_err(|error| error.to_string())?;
             return Ok(wire::Done { library, ..Default::default() });
         }

@@ -3,13 +3,14 @@
 use super::super::facts::Facts;
 use codis_dataplane::config::ProxyConfig;
 use codis_proto::meta::v1 as pb;
-use codis_state::limits::{PROTOCOL, TEXT_BYTES_MAX};
+use codis_state::VERSION;
+use codis_state::limits::TEXT_BYTES_MAX;
 
 /// The registration of this process. The epoch and the group's id are filled in for each attempt.
 pub(super) fn registration(config: &ProxyConfig, facts: &Facts) -> pb::ProxyRegister {
     pb::ProxyRegister {
         product: config.product_name.clone(),
-        protocol: PROTOCOL,
+        protocol: VERSION,
         token: facts.token.get(),
         admin_addr: facts.admin_addr.clone(),
         proxy_addr: facts.proxy_addr.clone(),

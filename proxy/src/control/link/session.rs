@@ -187,8 +187,6 @@ impl<'a> Session<'a> {
                 || demand_due
                 || scripts_due
                 || !self.outcomes.waiting.is_empty();
-            // Members share scripts from cluster version 4 on, as they send rules.
-            let shares_scripts = self.newest.rules.is_some();
             let event = tokio::select! {
                 biased;
                 Ok(last) = stopping.wait_for(Option::is_some) => {
@@ -201,7 +199,7 @@ impl<'a> Session<'a> {
                     Err(_closed) => return Err(Failure::unreachable("the stream was cut")),
                 },
                 body = next(&mut self.inbound) => Event::Message(body?),
-                () = self.scripts.due(), if shares_scripts && !scripts_due => Event::Scripts,
+                () = self.scripts.due(), if !scripts_due => Event::Scripts,
                 _ = acks.changed(), if !ack_due => Event::Due,
                 _ = demand.changed(), if !demand_due => {
                     demand.mark_changed();

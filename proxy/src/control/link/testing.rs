@@ -57,28 +57,28 @@ impl wire::link_server::Link for Service {
         &self,
         _: Request<wire::AclChangeRequest>,
     ) -> Result<Response<wire::AclChangeReply>, tonic::Status> {
-        Err(tonic::Status::unimplemented("as in release 0.4"))
+        Err(tonic::Status::unimplemented("no test needs it"))
     }
 
     async fn client_kill(
         &self,
         _: Request<wire::KillClients>,
     ) -> Result<Response<wire::ClientKillReply>, tonic::Status> {
-        Err(tonic::Status::unimplemented("as in release 0.5"))
+        Err(tonic::Status::unimplemented("no test needs it"))
     }
 
     async fn acl_log(
         &self,
         _: Request<wire::ReadAclLog>,
     ) -> Result<Response<wire::AclLogReply>, tonic::Status> {
-        Err(tonic::Status::unimplemented("as in release 0.4"))
+        Err(tonic::Status::unimplemented("no test needs it"))
     }
 
     async fn config_set(
         &self,
         _: Request<wire::ConfigSetRequest>,
     ) -> Result<Response<wire::ConfigSetReply>, tonic::Status> {
-        Err(tonic::Status::unimplemented("as in release 0.2"))
+        Err(tonic::Status::unimplemented("no test needs it"))
     }
 }
 
@@ -151,10 +151,14 @@ impl Call {
 }
 
 impl Stream {
-    /// The next message from the proxy; `None` once it has ended the stream.
+    /// The next message from the proxy that is not about scripts; `None` once it has ended the stream.
     pub(super) async fn next(&mut self) -> Option<ProxyBody> {
-        let message = self.inbound.message().await.ok().flatten()?;
-        message.body
+        loop {
+            match self.inbound.message().await.ok().flatten()?.body {
+                Some(ProxyBody::Scripts(_)) => {}
+                body => return body,
+            }
+        }
     }
 
     /// The next acknowledgement.

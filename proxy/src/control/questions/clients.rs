@@ -105,8 +105,7 @@ async fn kill_elsewhere(state: &State, filter: KillFilter) -> Result<u64, String
     else {
         return Ok(0);
     };
-    let is_shared =
-        state.topology().rules.kills_everywhere && state.users().iter().any(User::is_central);
+    let is_shared = state.users().iter().any(User::is_central);
     let Some(setter) = state.setter.as_ref().filter(|_| is_shared) else { return Ok(0) };
     let asker = state.facts.token.get().to_string();
     setter.kill_clients(KillClients { user, max_age_s, subscribed, asker }).await

@@ -126,7 +126,7 @@ pub(super) async fn get(
     protocol: Protocol,
     is_node: bool,
 ) -> Result<Vec<u8>, Refusal> {
-    let config = state.config().in_effect(state.topology().rules.compatibility);
+    let config = state.config();
     let value = |alias: &Alias| match alias.name {
         "cluster-enabled" if is_node => "yes".to_owned(),
         _ => (alias.get)(&config),

@@ -1,6 +1,5 @@
 //! `INFO`: Redis's fields where they have the same meaning here, and sections of the proxy's own.
 
-use super::super::deprecated;
 use super::super::facts::CODIS_VERSION;
 use super::super::state::{Snapshot, State};
 use super::super::totals::{STATES, percentile_us};
@@ -266,7 +265,6 @@ fn proxy(fields: &mut Fields, state: &State, snapshot: &Snapshot) {
     fields.put("slots_locked", topology.slots.iter().filter(|slot| slot.locked).count());
     fields.put("commands_failed", totals.sum(|stats| stats.fails));
     fields.put_metrics(ShardMetrics::METRICS, &totals.metrics);
-    fields.put_metrics(deprecated::RETIRED, &totals.metrics);
     fields.put_metrics(PubsubStats::METRICS, &totals.pubsub);
     for (reason, count) in &totals.sessions_cut {
         fields.put(format_args!("sessions_cut_{}", reason.name()), count);

@@ -14,8 +14,8 @@ const NOTIFY: &str = "notify-keyspace-events";
 /// The letters that `A` stands for in every release.
 const ALL_CLASSES: &str = "g$lshzxetd";
 
-/// Settings that are not harmless, but are accepted with the value that they have. Earlier releases
-/// did that, and test suites turn them off as a matter of course.
+/// Settings that are not harmless, but are accepted with the value that they have. Test suites
+/// turn them off as a matter of course.
 const ACCEPTED_UNCHANGED: [&str; 3] = ["appendonly", "maxmemory", "save"];
 
 /// Whether a setting may hold a secret. Modules and later releases add settings, so it is decided

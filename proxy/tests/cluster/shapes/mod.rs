@@ -89,11 +89,8 @@ fn slots(admin: &Admin) -> Vec<u64> {
     slots
 }
 
-/// The problems that people see.
 fn problems(admin: &Admin) -> Vec<Json> {
-    let mut problems = items(&json(admin, "status")["problems"]).to_vec();
-    problems.retain(|problem| problem["part_of"] == "");
-    problems
+    items(&json(admin, "status")["problems"]).to_vec()
 }
 
 /// Waits for a problem of `status`.

@@ -129,11 +129,12 @@ fn codis_fe_finds_the_product_and_a_viewer_changes_nothing() {
         let cookie = head.split_once("set-cookie: ").and_then(|(_, rest)| rest.split(';').next());
         cookie.unwrap_or_else(|| panic!("no cookie in {head}")).to_owned()
     });
+    let create = r#"{"command": {"group_create": {"group": 5}}}"#;
     assert_eq!(post("admin/ListGroups", "", "{}").status, 401);
     assert_eq!(post("admin/ListGroups", &viewer, "{}").status, 200);
-    assert_eq!(post("admin/CreateGroup", &viewer, "{\"gid\": 5}").status, 403);
+    assert_eq!(post("admin/Change", &viewer, create).status, 403);
     dashboard.admin.clone().with_auth("look").refused("group create --gid 5");
     assert_eq!(groups(&dashboard.admin).len(), 1);
-    assert_eq!(post("admin/CreateGroup", &operator, "{\"gid\": 5}").status, 200);
+    assert_eq!(post("admin/Change", &operator, create).status, 200);
     assert_eq!(groups(&dashboard.admin).len(), 2);
 }

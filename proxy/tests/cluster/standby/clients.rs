@@ -51,10 +51,6 @@ fn every_sign_of_the_role_follows_a_switchover() {
     of_east.run("UNSUBSCRIBE");
     eventually("the east is the primary", || signs(east, &mut of_east) == [true; 7]);
     eventually("the west is not", || signs(west, &mut of_west) == [false; 7]);
-
-    west.admin.run("config set compatibility=0.5 --confirm");
-    let only_new = [false, false, true, true, true, true, true];
-    eventually("programs for 0.5 see a master", || signs(west, &mut of_west) == only_new);
 }
 
 #[test]

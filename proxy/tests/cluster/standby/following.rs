@@ -15,11 +15,11 @@ fn is_read_only(reply: &Value) -> bool {
 fn a_standby_serves_the_primarys_data_scripts_and_users_and_refuses_writes() {
     let sites = Sites::start([1, 1]);
     let (Sites { west, east, .. }, follow) = (&sites, sites.follow_command(1));
-    let (mut writer, mut reader) = (client(west), client(east));
+    let mut writer = client(west);
     writer.run("MSET a 1 b 2 c 3 d 4");
     let digest = writer.call(&["SCRIPT", "LOAD", "return redis.call('GET', KEYS[1])"]).text();
     west.admin.run("user set shop on >secret ~* +get");
-    reader.call(&["SET", &key_of(1), "own"]);
+    client(east).call(&["SET", &key_of(1), "own"]);
     let [master, replica] = east.servers[0].each_ref().map(Redis::address);
     eventually("the replica has it", || {
         east.admin.refused(&follow).contains(&format!("1 key on {replica}"))
@@ -27,9 +27,7 @@ fn a_standby_serves_the_primarys_data_scripts_and_users_and_refuses_writes() {
     let said = east.admin.refused(&follow);
     assert!(said.contains(&format!("--wipe {master},{replica}")), "{said}");
     assert_eq!(status(west)["peer"], serde_json::Value::Null);
-    west.admin.run("config set compatibility=0.5 --confirm");
     east.admin.run(&format!("{follow} --wipe {master},{replica}"));
-    assert!(east.admin.run("status").contains("compatibility 0.5"));
     catch_up(east);
 
     writer.run("SET soon gone PX 1");
@@ -40,6 +38,7 @@ fn a_standby_serves_the_primarys_data_scripts_and_users_and_refuses_writes() {
     writer.call(&["FUNCTION", "LOAD", library]);
     catch_up(east);
     assert_eq!(contents(east), contents(west));
+    let mut reader = client(east);
     assert!((990..=1000).contains(&reader.run("TTL later").integer()));
     assert_eq!(reader.pipeline(&["SELECT 3", "GET in", "SELECT 0"])[1], Value::bulk("3"));
     assert_eq!(reader.call(&["EVALSHA", &digest, "1", "a"]), Value::bulk("1"));

@@ -75,7 +75,4 @@ fn only_a_new_standby_guards_its_last_copy() {
     eventually("it warns", || severity().is_some_and(|it| it.contains("RISK")));
     let remove = format!("group del --gid 1 --addr {} --confirm", east.servers[0][0].address());
     assert!(east.admin.refused(&remove).contains("only copy"));
-    east.admin.run("config set compatibility=0.5 --confirm");
-    assert!(severity().is_some_and(|it| it.contains("NOTE")));
-    east.admin.run(&remove);
 }

@@ -20,7 +20,6 @@ fn a_flood_is_slowed_without_errors_also_when_there_is_no_leader() {
     assert!(bed.admin.refused("user limit shop --connections 1").contains("no user 'shop'"));
     bed.admin.run("user set shop on nopass ~* +@all");
     bed.admin.run("user limit shop --requests-per-second 200");
-    assert!(!bed.admin.run("--json status").contains("LimitsDropRequests"));
     // A slow machine only makes it longer. A limit per proxy would need one second.
     let seconds = flood(&bed.proxies, 400);
     assert!(seconds > 2.0, "{seconds}");

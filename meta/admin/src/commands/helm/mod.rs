@@ -97,7 +97,7 @@ impl Session {
             HelmCommand::Passwords => {
                 let servers = Servers::new(&values, password)?;
                 let also = std::env::var("CODIS_AUTH_ALSO").unwrap_or_default();
-                for server in self.declared(&values.product)?.servers {
+                for server in crate::declaration::read("the values", &values.product)?.servers {
                     let set = async || servers.set_passwords(&server.addr, password, &also).await;
                     within(self.timeout, set).await?;
                     self.output.said(&format!("{} has the passwords of the Secret", server.addr));
@@ -107,29 +107,20 @@ impl Session {
         }
     }
 
-    fn declared(&self, text: &str) -> Result<api::Declaration, Failure> {
-        let parsed = crate::declaration::parse(text, &crate::declaration::Product::default());
-        parsed.map_err(|why| Failure::Said(format!("cannot use the values: {why}")))
-    }
-
     /// The request for a plan that gives the product its values.
     async fn wanted(
         &mut self,
         values: &Values,
         mode: Mode,
     ) -> Result<api::PlanShapeRequest, Failure> {
-        let mut declared = self.declaration("the values", &values.product).await?;
+        let mut declared = crate::declaration::read("the values", &values.product)?;
         values.add_passwords(&mut declared)?;
-        let compatibility = self.compatibility().await?;
         if self.pairing().await?.is_some_and(|phase| phase != Phase::Primary) {
             // It takes these from its primary.
             (declared.users, declared.placement) = (None, None);
-            if compatibility.standby_takes_settings() {
-                self.keep_taken_settings(&mut declared).await?;
-            }
+            self.keep_taken_settings(&mut declared).await?;
         }
-        let prune = compatibility.is_chart_strict();
-        Ok(api::PlanShapeRequest { prune, ..request(mode, declared) })
+        Ok(api::PlanShapeRequest { prune: true, ..request(mode, declared) })
     }
 
     /// Declares the settings that a standby takes from its primary as they are.
@@ -191,7 +182,6 @@ impl Session {
         }
         let members = self.list_members().await?.members;
         let leaving = rules::leaving_members(values, &members)?;
-        let is_strict = self.compatibility().await?.is_chart_strict();
         let trial = within(self.timeout, async || servers.trial(values).await).await?;
         rules::check_trial(&trial)?;
         servers.unlock_trial(values).await.map_err(|why| Harm::TrialSilent {
@@ -201,7 +191,7 @@ impl Session {
         let groups = self.client.call(api::ListGroupsRequest::default(), Api::list_groups).await?;
         let groups = within(RESTART_MAX, async || {
             let groups = servers.groups(values, &groups.groups).await;
-            match rules::check(values, &trial, &groups, is_strict) {
+            match rules::check(values, &trial, &groups) {
                 Err(harm) if harm.may_pass() => Err(harm),
                 checked => Ok(checked),
             }
@@ -257,9 +247,6 @@ impl Session {
     }
 
     async fn ready(&mut self, values: &Values) -> Result<(), Failure> {
-        if !self.compatibility().await?.is_chart_strict() {
-            return Ok(());
-        }
         let request = self.wanted(values, Mode::Apply).await?;
         self.check_shape(api::PlanShapeRequest { brief: true, ..request }).await?;
         let present = self.list_members().await?.members;

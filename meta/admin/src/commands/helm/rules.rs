@@ -285,7 +285,6 @@ pub(super) fn check(
     values: &Values,
     trial: &ServerFacts,
     groups: &[Group],
-    is_strict: bool,
 ) -> Result<Vec<String>, Harm> {
     let (share, mut must_save) = (share_after_drain(values, groups)?, Vec::new());
     let acks = values.write_acks.max(trial.number("min-replicas-to-write").unwrap_or(0) as usize);
@@ -310,14 +309,14 @@ pub(super) fn check(
             }
         }
         let needed = indispensable(values, group, acks).map(str::to_owned);
-        let may_fail = values.allow_downtime.unwrap_or(!is_strict);
+        let may_fail = values.allow_downtime;
         if restarts && !may_fail && acks >= values.replicas {
             return Err(Harm::TooFewReplicas { acks });
         } else if restarts && !may_fail && group.write_acks >= values.replicas {
             return Err(Harm::TooManyAcks { acks: group.write_acks });
         } else if let Some(server) = needed.clone()
             && acks < values.replicas
-            && values.allow_downtime != Some(true)
+            && !may_fail
         {
             return Err(Harm::Indispensable { server });
         }

@@ -1,5 +1,5 @@
 //! Reads and prepares the servers of a release. The leader does not know all that matters for a
-//! restart, and may be of an older release.
+//! restart.
 
 use super::rules::{Group, Harm, Pod, ServerFacts};
 use super::values::Values;

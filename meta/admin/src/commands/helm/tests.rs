@@ -37,7 +37,7 @@ fn values(replicas: usize) -> Values {
 /// The name of the refusal, or the ordinals of the pods that must save.
 fn verdict(values: &Values, trial: &str, groups: &[Group]) -> String {
     let trial = server(trial, "");
-    match check_trial(&trial).and_then(|()| check(values, &trial, groups, true)) {
+    match check_trial(&trial).and_then(|()| check(values, &trial, groups)) {
         Ok(must_save) => must_save.iter().map(|it| &it[14..15]).collect(),
         Err(harm) => format!("{harm:?}").split([' ', '(']).take(1).collect(),
     }
@@ -103,13 +103,7 @@ fn a_rollout_does_not_begin_with_a_server_that_its_group_needs() {
     ] {
         let (values, groups) = (values(replicas), [group(1, pods)]);
         assert_eq!(verdict(&values, "", &groups), wanted, "{pods}");
-        let values = Values { allow_downtime: Some(true), ..values };
+        let values = Values { allow_downtime: true, ..values };
         assert_eq!(verdict(&values, "", &groups), if_allowed, "{pods}");
     }
-}
-
-#[test]
-fn a_product_of_0_4_restarts_its_only_server_but_saves_first() {
-    let must_save = check(&values(0), &server("", ""), &[group(1, "r")], false).expect("it passes");
-    assert_eq!(must_save.len(), 1);
 }

@@ -33,7 +33,7 @@ pub(super) struct Values {
     pub(super) pod_template: String,
     /// The start of the hash of the product's password; empty if the chart does not know that.
     pub(super) password_checksum: String,
-    pub(super) allow_downtime: Option<bool>,
+    pub(super) allow_downtime: bool,
     pub(super) allow_eviction: bool,
     /// The variables with each user's passwords.
     pub(super) user_passwords: BTreeMap<String, Vec<String>>,

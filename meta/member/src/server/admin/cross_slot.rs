@@ -4,12 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use codis_conventions::text::time;
-use codis_problems::{Notes as _, Problem, english, phrase, problem};
+use codis_problems::{Notes as _, Problem, Reason, english, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
-use codis_state::compatibility::Compatibility;
 use codis_state::placement::{self, Advice, Placement, Suggestion};
 use codis_state::script_keys::refuses_unchecked_code;
 use codis_state::settings::{self, Setting};
@@ -32,8 +31,7 @@ pub(super) async fn suggest(
 ) -> Result<api::PlacementSuggestions, Status> {
     let data = serving.node.read(|state| state.data().clone()).await?;
     let (owners, mut refused) = (KeyOwners::of(&data), seen(serving, &data));
-    let looks_ahead =
-        owner_count(&owners.groups) == 1 && Compatibility::of(&data).prepares_first_split();
+    let looks_ahead = owner_count(&owners.groups) == 1;
     refused.retain(|kind| looks_ahead || placement::fails(kind));
     refused.sort_by_key(|kind| std::cmp::Reverse(kind.refused + kind.strayed));
     let suggestions = placement::suggest(&owners.rules, &refused).map_err(Status::internal)?;
@@ -100,9 +98,9 @@ pub(super) fn show(
         (Advice::Database(database @ 0), Some(command))
             if !all[requests[0]].command.contains('.') =>
         {
-            phrase!(KeepDatabase { database, command })
+            phrase!(KeepDatabase { database, command: Reason::quote(&command) })
         }
-        (_, Some(command)) => phrase!(RunCommand { command }),
+        (_, Some(command)) => phrase!(RunCommand { command: Reason::quote(command) }),
         (_, None) => phrase!(UseOneGroup {}),
     };
     api::PlacementSuggestion {

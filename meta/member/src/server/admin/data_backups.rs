@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use codis_backup::Retries;
 use codis_backup::capture::{View, shortened_retention};
-use codis_problems::{Notes as _, Problem, problem};
+use codis_problems::{Notes as _, Problem, Reason, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_service::config::Period;
@@ -89,7 +89,7 @@ async fn with_store(
     url: &str,
     change: Change,
 ) -> Result<api::Changed, Status> {
-    // Members of an older release must not get a change that they cannot read.
+    // The rules are checked before the store is.
     let checked = change.clone();
     let found = serving.node.read(move |it| (it.after(&checked).map(drop), View::of(it.data())));
     let (checked, view) = found.await?;
@@ -127,11 +127,20 @@ pub(super) fn problems(status: &api::Status) -> Vec<Problem> {
         };
         let lag_ms = status.lag_ms.filter(|_| stored.last_scheduled.is_some());
         if let Some(lag_ms) = lag_ms.filter(|lag_ms| *lag_ms > LAG_MS_MAX) {
-            Some(problem!(BackupLags { url, seconds: lag_ms / 1000, reason }))
+            Some(problem!(BackupLags {
+                url,
+                seconds: lag_ms / 1000,
+                reason: Reason::quote(reason)
+            }))
         } else if let Some(due_ms) = overdue_since(status) {
-            Some(problem!(BackupOverdue { url, since: time_text(due_ms), reason }))
+            Some(problem!(BackupOverdue {
+                url,
+                since: time_text(due_ms),
+                reason: Reason::quote(reason)
+            }))
         } else {
-            (!work.trouble.is_empty()).then(|| problem!(BackupHeldUp { url, reason }))
+            (!work.trouble.is_empty())
+                .then(|| problem!(BackupHeldUp { url, reason: Reason::quote(reason) }))
         }
     };
     let backups = status.backups.iter().filter(|_| !super::problems::is_standby(status));

@@ -4,6 +4,7 @@ use api::watch_event;
 use codis_problems::english;
 use codis_proto::admin::v1 as api;
 use codis_state::changes::describe;
+use codis_state::reasons::with_texts;
 use codis_state::users::hide_passwords;
 use tonic::{Request, Status};
 
@@ -24,5 +25,5 @@ pub(super) fn shown(accepted: &Accepted) -> watch_event::Change {
     command.change.iter_mut().for_each(hide_passwords);
     let phrase = command.change.as_ref().map(describe);
     let text = phrase.as_ref().map(english).unwrap_or_default();
-    watch_event::Change { index, epoch, command: Some(command), text, phrase }
+    watch_event::Change { index, epoch, command: Some(with_texts(command)), text, phrase }
 }

@@ -2,6 +2,7 @@
 
 use codis_client::{Value, request};
 use codis_conventions::info::fields;
+use codis_problems::ToReason as _;
 use codis_proto::admin::v1 as api;
 use codis_raft::node::unix_ms;
 use futures_util::future::join_all;
@@ -39,7 +40,9 @@ async fn facts(serving: &Serving, address: &str) -> (String, api::ServerFacts) {
             let all = fields(replies.first().and_then(Value::text).unwrap_or_default());
             facts.info = all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         }
-        Err(error) => facts.error = error.to_string(),
+        Err(error) => {
+            (facts.error, facts.error_code) = (error.to_string(), Some(error.to_reason().into()))
+        }
     }
     (address.to_owned(), facts)
 }

@@ -73,9 +73,9 @@ fn check_servers(world: &World<'_>, own: &pb::Maintenance, check: &mut api::Main
     for group in world.data.groups.values().filter(|it| it.servers.iter().any(stops)) {
         if let Some(wait) = stops::wait(world, group, (&stops, &leaves)) {
             let (time, reason) =
-                (time_text(group.promotion_failure_unix_ms), &group.promotion_failure);
+                (time_text(group.promotion_failure_unix_ms), &group.promotion_failure_code);
             let failed = || problem!(PromotionFailed { group: group.id, time, reason });
-            check.waits.extend([wait].into_iter().chain((!reason.is_empty()).then(failed)));
+            check.waits.extend([wait].into_iter().chain(reason.is_some().then(failed)));
         }
         let absent = group.servers.iter().filter(|it| stops(it));
         let absent = absent.filter(|it| !stops::is_ready(world, group, it));

@@ -6,8 +6,7 @@
 //!
 //! The other calls are in files named after their subject, and `plain` has the change that each of
 //! them makes. Reads are linearizable. Calls that need information that only the leader has, such
-//! as the state of servers, proxies and members, are passed on to it. `deprecated` has the
-//! calls that `Change` has superseded.
+//! as the state of servers, proxies and members, are passed on to it.
 
 mod address;
 mod backup;
@@ -15,7 +14,6 @@ pub(super) mod backup_list;
 pub(super) mod change;
 mod cross_slot;
 mod data_backups;
-mod deprecated;
 mod groups;
 mod history;
 mod indexes;
@@ -207,10 +205,4 @@ calls! {
     check_settings(api::SetSettingsRequest) -> api::Changed = here(settings::check);
     set_server_settings(api::SetServerSettingsRequest) -> api::Changed =
         on_leader(server_settings::set);
-    create_group(api::CreateGroupRequest) -> api::Changed = here(deprecated::change);
-    remove_group(api::RemoveGroupRequest) -> api::Changed = here(deprecated::change);
-    remove_server(api::RemoveServerRequest) -> api::Changed = here(deprecated::change);
-    set_replica_reads(api::SetReplicaReadsRequest) -> api::Changed = here(deprecated::change);
-    offline_slots(api::OfflineSlotsRequest) -> api::Changed = here(deprecated::change);
-    cancel_slots(api::CancelSlotsRequest) -> api::Changed = here(deprecated::change);
 }

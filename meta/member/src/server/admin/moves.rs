@@ -5,7 +5,6 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::State;
 use codis_state::settings::{self, Setting};
-use codis_state::version::V6;
 use pb::command::Change;
 use pb::slot_action::Phase;
 use tonic::{Request, Status};
@@ -20,11 +19,7 @@ pub(super) async fn migrate(
     serving: &Serving,
     request: Request<api::MigrateSlotsRequest>,
 ) -> Result<api::Changed, Status> {
-    let (metadata, _, mut request) = request.into_parts();
-    if serving.node.standing().borrow().version < V6 {
-        // Older members would remember another checksum of the change.
-        request.drain_gid = 0;
-    }
+    let (metadata, _, request) = request.into_parts();
     let (call, change) = request.take_apart();
     let change = checked(serving, call.as_ref(), change).await?;
     let changed = change::with(serving, &metadata, call, change).await?;

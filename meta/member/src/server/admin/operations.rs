@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use codis_problems::{Code, Phrase, Problem, english, phrase, problem};
+use codis_problems::{Code, Phrase, Problem, Reason, english, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::operations::{self, Kind, Operation, Phase};
@@ -120,7 +120,7 @@ impl LeaderFacts {
             Kind::Move => {
                 let failure = |slot: &u32| {
                     let action = data.slots[*slot as usize].action.as_ref()?;
-                    (!action.failure.is_empty()).then_some((*slot, &action.failure))
+                    Some((*slot, action.failure_code.as_ref()?))
                 };
                 let failed = operation.scope.slots.iter().filter_map(failure);
                 let mut found = about(Code::TargetFull, &groups[..1]);
@@ -137,14 +137,18 @@ impl LeaderFacts {
             Kind::Sweep | Kind::RulesSweep => about(Code::OldCopiesKept, groups),
             Kind::Rules => {
                 let changes = data.placement.iter().flat_map(|placement| &placement.change);
-                let failed = changes.filter(|change| !change.failure.is_empty());
-                failed.map(|change| problem!(PlacementPending { reason: change.failure })).collect()
+                let failures = changes.filter_map(|change| change.failure_code.as_ref());
+                failures.map(|reason| problem!(PlacementPending { reason })).collect()
             }
             Kind::Plan => self.plan_waits.clone(),
             Kind::Backup => {
                 let work = self.backup(data).filter(|work| !work.trouble.is_empty());
                 let url = &operation.subject;
-                Vec::from_iter(work.map(|it| problem!(BackupHeldUp { url, reason: it.trouble })))
+                Vec::from_iter(
+                    work.map(|it| {
+                        problem!(BackupHeldUp { url, reason: Reason::quote(&it.trouble) })
+                    }),
+                )
             }
             _ => operation.scope.import.iter().filter_map(interrupted).collect(),
         }

@@ -1,18 +1,15 @@
 //! The placement rules.
 
-use std::sync::Arc;
-
 use codis_problems::Notes as _;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::placement::shadow_note;
-use codis_state::version::V5;
 use pb::command::Change;
 use tonic::{Request, Status};
 
 use super::plain::OneChange as _;
 use super::room::Moves;
-use super::{change, cross_slot, groups, moves};
+use super::{change, cross_slot, moves};
 use crate::server::refused;
 use crate::server::serving::Serving;
 
@@ -20,35 +17,18 @@ pub(super) async fn get(
     serving: &Serving,
     _: Request<api::GetPlacementRequest>,
 ) -> Result<pb::Placement, Status> {
-    Ok(serving.node.read(|state| state.data().placement.clone().unwrap_or_default()).await?)
+    let placement = serving.node.read(|state| state.data().placement.clone()).await?;
+    Ok(codis_state::reasons::with_texts(placement.unwrap_or_default()))
 }
 
 pub(super) async fn edit(
     serving: &Serving,
     mut request: Request<api::EditPlacementRequest>,
 ) -> Result<api::Changed, Status> {
-    refuse_older_proxies(serving, &request.get_ref().add).await?;
     let change = in_order(serving, request.get_mut()).await?;
     let (metadata, _, api::EditPlacementRequest { call, .. }) = request.into_parts();
     let change = moves::checked(serving, call.as_ref(), change).await?;
     change::with(serving, &metadata, call, change).await
-}
-
-/// Refuses a rule for a whole database while a proxy runs that would have to stop serving for it.
-pub(super) async fn refuse_older_proxies(
-    serving: &Serving,
-    rules: &[pb::PlacementRule],
-) -> Result<(), Status> {
-    if !rules.iter().any(|rule| rule.whole) {
-        return Ok(());
-    }
-    let upgrade = Arc::clone(&serving.upgrade);
-    if serving.node.read(move |state| upgrade.has_reached(state.data(), V5)).await? {
-        return Ok(());
-    }
-    let why = "a whole database cannot be placed yet: finish the upgrade of all members and proxies \
-               first (`codis-admin status` lists them)";
-    Err(groups::not_fit(serving, why))
 }
 
 /// Compares the keys that a change of the rules would move with the room on their targets.

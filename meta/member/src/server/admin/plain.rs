@@ -41,10 +41,10 @@ impl OneChange for api::PromoteServerRequest {
         if !self.force {
             return (self.call, Change::GroupPromoteBegin(pb::GroupPromoteBegin { group, target }));
         }
-        let reason = reason!(Forced {}).to_string();
+        let reason_code = Some(reason!(Forced {}).into());
         // The target's data is not checked, so all recent writes of the old master count as missing
         // on the target.
-        let change = pb::GroupFailover { group, target, reason, ..Default::default() };
+        let change = pb::GroupFailover { group, target, reason_code, ..Default::default() };
         (self.call, Change::GroupFailover(change))
     }
 }

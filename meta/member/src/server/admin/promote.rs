@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use codis_problems::{Notes as _, problem};
+use codis_problems::{Notes as _, Phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V6;
+use codis_state::reasons::text_of;
 use codis_state::{goal, server_address};
 use pb::command::Change;
 use tokio::sync::broadcast::error::RecvError;
@@ -26,7 +26,7 @@ const PROMOTE_TIMEOUT: Duration = Duration::from_secs(90);
 /// How a promotion ended.
 enum End {
     /// The servers that could not be made to follow the new master, with the reasons.
-    Done(Vec<(String, String)>),
+    Done(Vec<(String, Phrase)>),
     GivenUp(String),
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn promote(
         }
     };
     let standing = serving.node.standing().borrow().clone();
-    let note = |(server, reason): (String, String)| {
+    let note = |(server, reason): (String, Phrase)| {
         problem!(SuccessorNotFollowed { server, group: gid, reason })
     };
     let changed =
@@ -82,7 +82,7 @@ async fn end_plan_against(
     deadline: Instant,
 ) -> Result<(), Status> {
     let removes = move |state: &codis_state::State| {
-        let goal = goal::running(state.data()).filter(|_| state.version() >= V6);
+        let goal = goal::running(state.data());
         goal.is_some_and(|it| {
             !it.drained.contains(&gid) && goal::leave_of(it, gid, &address).is_some()
         })
@@ -122,12 +122,12 @@ async fn end(
                     Some(Change::GroupPromoteFinish(end))
                         if (end.group, end.epoch) == (gid, epoch) =>
                     {
-                        return Ok(End::Done(end.not_following.clone().into_iter().collect()));
+                        return Ok(End::Done(end.not_following_code.clone().into_iter().collect()));
                     }
                     Some(Change::GroupPromoteAbort(end))
                         if (end.group, end.epoch) == (gid, epoch) =>
                     {
-                        return Ok(End::GivenUp(end.reason.clone()));
+                        return Ok(End::GivenUp(text_of(end.reason_code.as_ref())));
                     }
                     _ => {}
                 },
@@ -154,13 +154,13 @@ async fn looked_up(
             return None;
         }
         if group.servers.first().is_some_and(|master| master.address == target) {
-            let failed = group.servers.iter().filter(|server| !server.sync_failure.is_empty());
-            let failed = failed.map(|server| (server.address.clone(), server.sync_failure.clone()));
-            return Some(End::Done(failed.collect()));
+            let failed =
+                |it: &pb::Server| Some((it.address.clone(), it.sync_failure_code.clone()?));
+            return Some(End::Done(group.servers.iter().filter_map(failed).collect()));
         }
-        Some(End::GivenUp(match group.promotion_failure.as_str() {
-            "" => "the master has since been changed again".to_owned(),
-            why => why.to_owned(),
+        Some(End::GivenUp(match &group.promotion_failure_code {
+            None => "the master has since been changed again".to_owned(),
+            why => text_of(why.as_ref()),
         }))
     })
     .await

@@ -6,10 +6,8 @@ use api::rebalance_request::By;
 use codis_problems::{Code as ProblemCode, Problem, problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_state::compatibility::Compatibility;
 use codis_state::operations::{self, Scope, Wanted};
 use codis_state::placement_rules::groups_with_slots;
-use codis_state::version::V6;
 use codis_state::{Refusal, goal};
 use futures_util::future::try_join_all;
 use pb::RefusalCode as Code;
@@ -116,9 +114,6 @@ pub(crate) async fn plan_all(serving: &Serving) -> Result<Vec<api::PlannedMove>,
 async fn capacities(serving: &Serving) -> Result<Sizes, Status> {
     let poll = serving.servers.polled();
     let read = serving.node.read_stale(move |state| {
-        if !Compatibility::of(state.data()).plans_by_maxmemory() {
-            return Sizes::new();
-        }
         let groups = state.data().groups.values().filter(|group| !group.servers.is_empty());
         let facts = |address: &str| poll.get(address).map(|polled| &polled.last);
         capacity::of_groups(groups, &facts, &Machines::polled(&poll))
@@ -150,10 +145,9 @@ fn look(data: &pb::State, drained: u32) -> Result<Look, Refusal> {
             "no group has a server that could take slots: add a server to a group".to_owned();
         return refused(Code::GroupEmpty, message);
     }
-    let goal = goal::running(data).filter(|_| data.version >= V6);
+    let goal = goal::running(data);
     let is_coming = |slot: &pb::Slot| slot.action.iter().any(|action| action.target == drained);
-    let amends =
-        drained != 0 && data.version >= V6 && (goal.is_some() || data.slots.iter().any(is_coming));
+    let amends = drained != 0 && (goal.is_some() || data.slots.iter().any(is_coming));
     let mut leaving = BTreeSet::from_iter(goal.into_iter().flat_map(|goal| goal.drained.clone()));
     if drained != 0 {
         let home = |slot: &pb::Slot| slot.action.as_ref().map_or(slot.group, |it| it.target);

@@ -3,12 +3,11 @@
 
 use std::cmp::Reverse;
 
-use codis_problems::{Problem, Severity, problem, reason};
+use codis_problems::{Problem, Reason, Severity, problem, reason};
 use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
 use codis_service::exposition::Kind::Counter;
 use codis_service::exposition::Page;
-use codis_state::compatibility::Compatibility;
 use codis_state::placement::{self, pattern_of_kind};
 use codis_state::settings::{self, Setting};
 
@@ -70,8 +69,14 @@ pub(super) fn problems(data: &pb::State, mut kinds: Vec<CrossSlot>, unix_ms: u64
 fn refusal(kind: &CrossSlot, advice: &str, unix_ms: u64) -> Option<Problem> {
     let (count, command) = (kind.refused, kind.command.to_uppercase());
     let (pattern, database, client) = (pattern_of_kind(kind), kind.database, &kind.client);
-    let mut problem =
-        problem!(RequestsRefused { count, command, pattern, database, client, advice });
+    let mut problem = problem!(RequestsRefused {
+        count,
+        command: Reason::quote(&command),
+        pattern,
+        database,
+        client,
+        advice
+    });
     if count < WARNING_COUNT || kind.unix_ms + WARNING_MS < unix_ms {
         problem.set_severity(Severity::Note);
     }
@@ -81,17 +86,6 @@ fn refusal(kind: &CrossSlot, advice: &str, unix_ms: u64) -> Option<Problem> {
 /// The problem of a script that has run although it may be wrong.
 fn doubt(kind: &CrossSlot, advice: &str, data: &pb::State) -> Option<Problem> {
     let mode = settings::text(data, Setting::ScriptKeys);
-    let compatibility = Compatibility::of(data);
-    let is_lenient = !compatibility.refuses_lists_and_functions();
-    let is_function = kind.command.starts_with("fcall");
-    // Commands that find keys by labels have their own name as the key.
-    let is_list = kind
-        .keys
-        .last()
-        .is_none_or(|key| key.starts_with(b"ts.") || key.iter().any(|byte| b"*?[".contains(byte)));
-    // A report without keys does not say whether it is of a function.
-    let would_run_again = is_lenient && is_list
-        || !compatibility.added_checks_refuse() && (is_function || kind.keys.is_empty());
     if kind.strayed == 0 || mode == "off" {
         return None;
     }
@@ -99,13 +93,9 @@ fn doubt(kind: &CrossSlot, advice: &str, data: &pb::State) -> Option<Problem> {
     let key = kind.keys.last().map_or("*".to_owned(), |key| key.escape_ascii().to_string());
     let reason = match kind.doubt() {
         // It ran before the setting was changed.
-        ScriptDoubt::None if mode == "refuse" && !would_run_again => return None,
+        ScriptDoubt::None if mode == "refuse" => return None,
         ScriptDoubt::None => {
-            let mut problem = problem!(ScriptUsesKeyElsewhere { client, key, database, advice });
-            if is_lenient && is_function {
-                problem.set_severity(Severity::Note);
-            }
-            return Some(problem);
+            return Some(problem!(ScriptUsesKeyElsewhere { client, key, database, advice }));
         }
         ScriptDoubt::ListsUntagged => {
             return Some(problem!(ScriptListsUntagged { client, key, database, advice }));

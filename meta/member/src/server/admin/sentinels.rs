@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use codis_problems::{Notes as _, Problem, problem};
+use codis_problems::{Notes as _, Problem, Reason, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::canonical_address;
@@ -30,7 +30,10 @@ pub(super) async fn list(
             addr: addr.clone(),
             masters: Vec::new(),
             trouble: reason.to_owned(),
-            problem: Some(problem!(SentinelOutOfSync { sentinel: addr, reason })),
+            problem: Some(problem!(SentinelOutOfSync {
+                sentinel: addr,
+                reason: Reason::quote(reason)
+            })),
         };
         let one = |addr: &String| known.get(addr).cloned().unwrap_or_else(|| unknown(addr));
         state.data().sentinels.keys().map(one).collect()

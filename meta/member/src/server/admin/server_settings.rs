@@ -22,8 +22,7 @@ pub(crate) async fn set(
     let change = pb::ServerSettingsSet { values: values.clone(), remove };
     let change = Change::ServerSettingsSet(change);
     let checked = change.clone();
-    // The rules are checked first: no server must try a setting that is not harmless, and members
-    // of an older release must not get a change that they cannot read.
+    // The rules are checked first: no server must try a setting that is not harmless.
     let checked = serving.node.read(move |state| {
         let after = state.after(&checked);
         // A running goal must hear of it even then.

@@ -3,7 +3,6 @@
 use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use codis_state::compatibility::Compatibility;
 use codis_state::settings::{SPECS, Setting, Spec, lacking_replicas, number, text};
 use pb::command::Change;
 use tonic::{Request, Status};
@@ -25,7 +24,7 @@ pub(super) async fn set(
     change::with(serving, &metadata, call, change).await
 }
 
-/// Reports the protections that these settings would turn off, and the behaviour that would change.
+/// Reports the protections that these settings would turn off.
 pub(super) async fn check(
     serving: &Serving,
     request: Request<api::SetSettingsRequest>,
@@ -39,7 +38,7 @@ pub(super) async fn check(
     Ok(api::Changed::default().with_notes(lost.await?.map_err(refused::by_rule)?))
 }
 
-/// What the settings of `after` no longer protect against, and what `compatibility` changes.
+/// What the settings of `after` no longer protect against.
 pub(in crate::server) fn consequences(before: &pb::State, after: &pb::State) -> Vec<Problem> {
     let ends = |setting| number(before, setting) > 0 && number(after, setting) == 0;
     let becomes = |setting, value| text(before, setting) != value && text(after, setting) == value;
@@ -61,7 +60,6 @@ pub(in crate::server) fn consequences(before: &pb::State, after: &pb::State) -> 
     ]
     .into_iter()
     .filter_map(|(is_lost, note)| is_lost.then_some(note))
-    .chain(Compatibility::of(before).changes_to(Compatibility::of(after)))
     .collect()
 }
 

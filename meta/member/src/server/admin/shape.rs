@@ -173,8 +173,6 @@ async fn plan_once(
     }
     if let Some(change) = plan.change.clone() {
         let goal = change.goal.clone().unwrap_or_default();
-        let rules = goal.placement.as_ref().map_or(&[][..], |placement| &placement.rules);
-        super::placement::refuse_older_proxies(serving, rules).await?;
         let mut changes = vec![Change::GoalSet(change)];
         if codis_state::pairing::is_standby(&data) {
             // It takes some settings from its primary.
@@ -193,7 +191,7 @@ async fn plan_once(
         let groups = cross_slot::groups_after_moves(&after);
         let mut risks = cross_slot::left_behind(serving, &data, &groups).await?;
         let by_rules =
-            goal.placement.as_ref().and_then(|_| Moves::by_rules((&data, &after), rules));
+            goal.placement.as_ref().and_then(|it| Moves::by_rules((&data, &after), &it.rules));
         if by_rules.is_some_and(|moves| !moves.sources().is_empty()) {
             let unchecked = cross_slot::unchecked_code(serving, &data);
             risks.extend(unchecked.filter(|it| !risks.contains(it)));

@@ -4,12 +4,9 @@ use codis_problems::{Notes as _, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::State;
-use codis_state::compatibility::Compatibility;
 use codis_state::placement::Placement;
-use codis_state::settings::OF_NEW_PRODUCTS;
 use futures_util::future::{join_all, try_join_all};
 use pb::command::Change;
-use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
 use super::owners::KeyOwners;
@@ -117,12 +114,7 @@ pub(super) async fn assign(
     let side = api::Call { goal_step, ..api::Call::default() };
     let (note, removed) = keep_in_place(serving, &request, &side).await?;
     match change::one(serving, request).await {
-        Ok(changed) => {
-            if !removed.is_empty() {
-                spare_working_programs(serving, &side, deadline).await?;
-            }
-            Ok(changed.with_notes(note))
-        }
+        Ok(changed) => Ok(changed.with_notes(note)),
         Err(refused) if !removed.is_empty() && !may_have_run(&refused) => {
             // A refused call changes nothing.
             let again = pb::PlacementEdit { add: removed, ..Default::default() };
@@ -132,32 +124,6 @@ pub(super) async fn assign(
         }
         failed => failed,
     }
-}
-
-/// Servers that come with keys belong to programs that work already. So the settings of new
-/// products return to their defaults. But `script_keys` stays if one group has all slots: it
-/// refuses nothing before a plan has named the scripts.
-async fn spare_working_programs(
-    serving: &Serving,
-    call: &api::Call,
-    deadline: Instant,
-) -> Result<(), Status> {
-    let resets = |state: &State| {
-        let data = state.data();
-        let keeps_checks = Compatibility::of(data).prepares_first_split()
-            && data.slots.iter().all(|slot| slot.group == data.slots[0].group);
-        let is_set = |(name, value): &(&str, &str)| {
-            data.settings.get(*name).is_some_and(|set| set == value)
-                && !(keeps_checks && *name == "script_keys")
-        };
-        let set = OF_NEW_PRODUCTS.into_iter().filter(is_set);
-        pb::SettingsSet { values: set.map(|(name, _)| (name.into(), String::new())).collect() }
-    };
-    let set = serving.node.read(resets).await?;
-    if !set.values.is_empty() {
-        change::make(serving, call, Change::SettingsSet(set), deadline).await?;
-    }
-    Ok(())
 }
 
 fn may_have_run(status: &Status) -> bool {

@@ -49,16 +49,10 @@ pub(super) async fn change(
         What::Remove(_) => Some(Standby::forget()),
     };
     if let Some(change) = change {
-        let checked = change.clone();
-        let checked = serving.node.read(move |state| state.after(&checked).map(drop)).await?;
-        // Members of an older release must not get a change that they cannot read. Any other
-        // refusal may be that of a retry, which the change recognises.
-        let is_final = |it: &codis_state::Refusal| {
-            dry_run || it.code == codis_proto::meta::v1::RefusalCode::UnsupportedVersion
-        };
-        if let Some(refusal) = checked.err().filter(is_final) {
-            return Err(refused::by_rule(refusal));
-        } else if !dry_run {
+        if dry_run {
+            let checked = serving.node.read(move |state| state.after(&change).map(drop)).await?;
+            checked.map_err(refused::by_rule)?;
+        } else {
             change::with(serving, &metadata, call, change).await?;
         }
     }

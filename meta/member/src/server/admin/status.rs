@@ -22,14 +22,12 @@ pub(crate) async fn get(
     serving: &Serving,
     request: Request<api::GetStatusRequest>,
 ) -> Result<api::Status, Status> {
-    let mut status = if request.get_ref().brief {
-        brief(serving).await?
+    if request.get_ref().brief {
+        brief(serving).await
     } else {
         let links = Arc::clone(&serving.links);
-        of(serving, groups::facts(serving).await?, move |token| links.seen(token)).await?
-    };
-    let problems = problems::with_parts(std::mem::take(&mut status.problems));
-    Ok(with_problems(status, problems))
+        of(serving, groups::facts(serving).await?, move |token| links.seen(token)).await
+    }
 }
 
 /// The status with one problem per cause, and without most of the details that servers and proxies
@@ -53,13 +51,13 @@ async fn of(
     let (mut cross_slots, libraries) =
         (serving.links.cross_slots(), Arc::clone(&serving.libraries));
     let (shape, sentinels) = (serving.shape.lock().clone(), serving.servers.sentinels());
-    let (troubles, unstored) = (serving.servers.problems(), serving.servers.unstored_losses());
+    let troubles = serving.servers.problems();
     let (polled, of_leader) = (serving.servers.polled(), LeaderFacts::of(serving));
     let (mut status, data, found, troubles) = serving
         .node
         .read(move |state| {
             let data = state.data();
-            let losses = [losses::all(data), unstored].concat();
+            let losses = losses::all(data);
             let of_losses = problems::losses(&losses, data);
             let proxies = view::proxies(data, seen);
             let unreached = problems::unreached_admin_ports(&proxies);
@@ -116,7 +114,7 @@ async fn of(
     let mut found = [serving.counters.news(), serving.servers.news(), found, of_backups].concat();
     found.extend(problems::unresolved(&status, serving.servers.names().failures()));
     found.extend(serving.certificates.problems(member.id, &status));
-    found.extend(serving.clocks.problems(&status));
+    found.extend(serving.clocks.problems());
     status.clocks_off = serving.clocks.off();
     let problems = problems::of(&status, found, troubles);
     Ok(with_problems(status, problems))

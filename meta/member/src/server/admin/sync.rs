@@ -7,6 +7,7 @@ use api::sync_progress::Phase;
 use codis_problems::reason;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
+use codis_state::reasons::text_of;
 use pb::RefusalCode;
 use pb::command::Change;
 use tokio::sync::broadcast::error::RecvError;
@@ -112,8 +113,8 @@ pub(crate) async fn cancel(serving: &Serving, address: &str) -> Result<(), Statu
             )));
         }
     };
-    let failure = reason!(SyncCancelled {}).to_string();
-    let finish = pb::GroupSyncFinish { address, order, failure };
+    let failure_code = Some(reason!(SyncCancelled {}).into());
+    let finish = pb::GroupSyncFinish { address, order, failure_code, ..Default::default() };
     let deadline = deadline::of_change(&MetadataMap::new());
     let call = api::Call::default();
     change::make(serving, &call, Change::GroupSyncFinish(finish), deadline).await?;
@@ -163,8 +164,9 @@ fn runs_beside(data: &pb::State, address: &str) -> bool {
 /// The result of a server's last sync, according to its group.
 async fn last_end(serving: &Serving, address: &str) -> Item {
     let key = address.to_owned();
-    let look =
-        move |state: &codis_state::State| Some(find(state.data(), &key)?.sync_failure.clone());
+    let look = move |state: &codis_state::State| {
+        Some(text_of(find(state.data(), &key)?.sync_failure_code.as_ref()))
+    };
     match serving.node.read_stale(look).await? {
         Some(failure) => end(address, &failure),
         None => Err(Status::failed_precondition(format!(
@@ -238,7 +240,7 @@ impl Followed {
                     if let Some(Change::GroupSyncFinish(finish)) = &accepted.command.change
                         && finish.order == self.order
                     {
-                        return finish.failure.clone();
+                        return text_of(finish.failure_code.as_ref());
                     }
                 }
                 Ok(Event::Replaced) | Err(RecvError::Lagged(_)) => {}

@@ -6,6 +6,7 @@ use codis_problems::Problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::Stats;
 use codis_proto::meta::v1 as pb;
+use codis_state::reasons::{text_of, with_texts};
 use codis_state::settings::{self, Setting};
 
 use super::problems;
@@ -16,11 +17,7 @@ pub(super) type Facts = BTreeMap<String, api::ServerFacts>;
 
 /// Every group, with the facts reported by its servers. `troubles` are the leader's problems.
 pub(super) fn groups(data: &pb::State, facts: &Facts, troubles: &[Problem]) -> Vec<api::Group> {
-    let syncs = problems::Syncs {
-        version: data.version,
-        troubles,
-        is_standby: codis_state::pairing::is_standby(data),
-    };
+    let syncs = problems::Syncs { troubles, is_standby: codis_state::pairing::is_standby(data) };
     let mut slots = BTreeMap::<u32, u32>::new();
     for slot in &data.slots {
         *slots.entry(slot.group).or_default() += 1;
@@ -38,7 +35,7 @@ pub(super) fn listed_groups(data: &pb::State, facts: &Facts) -> Vec<api::Group> 
     let one = |group: &pb::Group| api::Group {
         gid: group.id,
         slots: data.slots.iter().filter(|slot| slot.group == group.id).count() as u32,
-        promotion: group.promotion.clone(),
+        promotion: with_texts(group.promotion.clone()),
         servers: group.servers.iter().map(|one| server(one, facts)).collect(),
         ..api::Group::default()
     };
@@ -52,8 +49,9 @@ fn group(group: &pb::Group, slots: u32, facts: &Facts, syncs: &problems::Syncs<'
         gid: group.id,
         slots,
         is_of_standby: syncs.is_standby,
-        promotion: group.promotion.clone(),
-        promotion_failure: group.promotion_failure.clone(),
+        promotion: with_texts(group.promotion.clone()),
+        promotion_failure: text_of(group.promotion_failure_code.as_ref()),
+        promotion_failure_code: group.promotion_failure_code.clone(),
         promotion_failure_unix_ms: group.promotion_failure_unix_ms,
         servers,
         ..api::Group::default()
@@ -68,9 +66,10 @@ fn server(server: &pb::Server, facts: &Facts) -> api::Server {
         datacenter: server.datacenter.clone(),
         replica_reads: server.replica_reads,
         sync: server.sync,
-        sync_failure: server.sync_failure.clone(),
+        sync_failure: text_of(server.sync_failure_code.as_ref()),
+        sync_failure_code: server.sync_failure_code.clone(),
         facts: facts.get(&server.address).cloned(),
-        deposed: server.deposed.clone(),
+        deposed: with_texts(server.deposed.clone()),
         problem: None,
         replaced: server.replaced_by > 0,
         incomplete: server.incomplete,
@@ -85,6 +84,7 @@ pub(super) fn brief(facts: &Facts, fields: &[&str]) -> Facts {
     };
     let one = |facts: &api::ServerFacts| api::ServerFacts {
         error: facts.error.clone(),
+        error_code: facts.error_code.clone(),
         version: facts.version.clone(),
         role: facts.role.clone(),
         master_addr: facts.master_addr.clone(),
@@ -118,13 +118,13 @@ pub(super) fn proxies(data: &pb::State, seen: impl Fn(&str) -> Seen) -> api::Pro
 
 /// Every slot.
 pub(super) fn slots(data: &pb::State) -> api::Slots {
-    api::Slots { epoch: data.epoch, slots: data.slots.clone() }
+    api::Slots { epoch: data.epoch, slots: with_texts(data.slots.clone()) }
 }
 
 /// The queue of moves, with the leader's progress figures.
 pub(super) fn moves(data: &pb::State, figures: api::Moves, verdicts: &Verdicts) -> api::Moves {
     let queued = (0..).zip(&data.slots).filter_map(|(slot, one)| {
-        let action = Some(one.action.clone()?);
+        let action = Some(with_texts(one.action.clone()?));
         Some(api::Move { slot, from: one.group, action })
     });
     let mut moves: Vec<api::Move> = queued.collect();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::watch_event::{self, Current};
 use codis_proto::admin::v1 as api;
+use codis_proto::meta::v1 as pb;
 use codis_proto::meta::v1::command::Change;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
@@ -80,7 +81,8 @@ async fn send_current(node: &Node, out: &mpsc::Sender<Item>) -> Option<u64> {
     let current: Result<Current, Gone> = node
         .read_stale_at(|state, index| Current {
             index,
-            topology: Some(super::deprecated::topology(state)),
+            // Users have the hashes of their passwords.
+            topology: Some(pb::Topology { users: Default::default(), ..state.topology().clone() }),
         })
         .await;
     let current = current.ok()?;

@@ -18,17 +18,15 @@ use codis_backup::BackupError;
 use codis_backup::capture::{Product, ServerConnection};
 use codis_conventions::library::{self, CHECKED_BYTES_MAX, original};
 use codis_conventions::reserved::ORDER_KEY;
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem};
 use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Job, JobError, Node, Wake};
 use codis_reconcile::{Operations, Polled};
 use codis_service::backoff::Backoff;
-use codis_state::compatibility::Compatibility;
 use codis_state::pairing;
 use codis_state::script_keys::{guards_copies, refuses_unchecked_code};
 use codis_state::settings::{self, Setting};
-use codis_state::version::V6;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -102,10 +100,7 @@ pub(super) struct Libraries {
 fn masters(data: &pb::State) -> BTreeMap<u32, String> {
     let owners: BTreeSet<u32> = data.slots.iter().map(|slot| slot.group).collect();
     let groups = data.groups.values().filter(|group| owners.contains(&group.id));
-    // Before version 6, an operator may go back to a release whose proxies would show the checks.
-    let is_due = data.version >= V6
-        && (groups.clone().count() > 1 || Compatibility::of(data).prepares_first_split())
-        && settings::text(data, Setting::ScriptKeys) != "off"
+    let is_due = settings::text(data, Setting::ScriptKeys) != "off"
         && pairing::access(data) == pb::Access::ReadWrite;
     let ready = groups.filter(|group| is_due && group.promotion.is_none());
     ready.filter_map(|group| Some((group.id, group.servers.first()?.address.clone()))).collect()
@@ -185,7 +180,8 @@ impl Libraries {
         });
         let (group, reason) =
             delayed.find_map(|(group, it)| Some((group, it.failure.as_ref()?)))?;
-        refuses_unchecked_code(data).then(|| problem!(FunctionsAwaitChecks { group, reason }))
+        refuses_unchecked_code(data)
+            .then(|| problem!(FunctionsAwaitChecks { group, reason: Reason::quote(reason) }))
     }
 
     /// Whether a proxy's report is of a function that has got its checks since, or is about to.

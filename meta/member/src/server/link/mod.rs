@@ -22,13 +22,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codis_problems::{Problem, problem};
+use codis_problems::Problem;
 use codis_proto::link::v1::{
     AclLogEntry, CrossSlot, Done, Former, KillClients, MemberMessage, ProxyMessage, ReadAclLog,
     Stats, member_message, order, proxy_message,
 };
 use codis_proto::meta::v1 as pb;
-use codis_state::version::{V1, V5, V6};
 use futures_util::future::join_all;
 use pb::command::Change;
 use pb::outcome::Result as Answer;
@@ -175,16 +174,13 @@ impl Links {
         what: order::What,
         patience: Duration,
     ) -> Result<Vec<Problem>, Status> {
-        let done = self.outcome(token, what, patience).await?;
-        // Release 0.2 sends only texts.
-        let remarks = done.notes.iter().map(|remark| problem!(ProxyRemark { remark }));
-        Ok(if done.problems.is_empty() { remarks.collect() } else { done.problems })
+        Ok(self.outcome(token, what, patience).await?.problems)
     }
 
     /// The entries of ACL LOG of all connected proxies that have one.
     pub(super) async fn acl_log(&self, read: ReadAclLog) -> Result<Vec<AclLogEntry>, Status> {
         let (_one, protocols) = (self.client_order.lock().await, self.protocols());
-        let tokens = protocols.iter().filter(|(_, protocol)| **protocol >= V5).map(|it| it.0);
+        let tokens = protocols.keys();
         let ask = |token| self.outcome(token, order::What::ReadAclLog(read), ANSWER_TIMEOUT);
         let all: Result<Vec<Done>, Status> =
             join_all(tokens.map(String::as_str).map(ask)).await.into_iter().collect();
@@ -206,10 +202,9 @@ impl Links {
 
     /// A function library with checks, which only proxies can write. `None` if it cannot have any.
     pub(super) async fn add_checks(&self, code: Vec<u8>) -> Result<Option<Vec<u8>>, Status> {
-        let mut able = self.protocols();
-        able.retain(|_, protocol| *protocol >= V6);
+        let able = self.protocols();
         let token = fastrand::choice(able.keys())
-            .ok_or_else(|| Status::unavailable("no proxy of this release is connected"))?;
+            .ok_or_else(|| Status::unavailable("no proxy is connected"))?;
         Ok(self.outcome(token, order::What::AddChecks(code), ANSWER_TIMEOUT).await?.library)
     }
 
@@ -365,7 +360,7 @@ impl Links {
         if !matches!(*stand.borrow_and_update(), Stand::Leads(_)) {
             return Err(self.redirect());
         }
-        let (mut register, former, last) = first_message(&mut inbox).await?;
+        let (register, former, last) = first_message(&mut inbox).await?;
         let arriving = self.registry.arrive(&register.token);
         if let Some(topology) = last
             && !super::recovery::offer(&self.node, &*self.servers, register.cluster, topology).await
@@ -379,11 +374,6 @@ impl Links {
             outcome = self.node.change(None, 0, change, deadline) => outcome?,
             _ = stand.changed() => return Err(self.redirect()),
         };
-        if self.node.standing().borrow().version == V1 {
-            // This version tells processes apart by their start. When it ends, the state forgets
-            // them, so that every proxy registers again.
-            register.process = register.start_unix_ms;
-        }
         for Former { token, temporary } in former {
             self.offline(&token, register.process, true).await;
             if temporary {

@@ -7,14 +7,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use codis_proto::link::v1::{Peer, Peers};
 use codis_proto::meta::v1::{self as pb, Presence};
 use codis_raft::node::unix_ms;
-use codis_state::compatibility::Compatibility;
-use codis_state::version::V6;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -60,10 +57,6 @@ pub(super) struct Roster {
     addresses: Mutex<BTreeMap<String, String>>,
     /// The admin port of each registered process.
     admin_addrs: Mutex<BTreeMap<u64, String>>,
-    /// See `Peers.first_node_answers`.
-    first_node_answers: AtomicBool,
-    /// A proxy runs that does not know that field. It does the same for `needs_long_cursors`.
-    has_older_proxy: AtomicBool,
 }
 
 struct Entry {
@@ -82,7 +75,6 @@ struct Report {
     peer: Option<Peer>,
     /// See `Stats.place`.
     place: u32,
-    knows_short_cursors: bool,
 }
 
 /// Shows that a process has a stream, until it is dropped.
@@ -93,13 +85,13 @@ pub(super) struct Attendance {
 
 impl Attendance {
     /// Takes a report of the process.
-    pub(super) fn report(&self, peer: Option<Peer>, place: u32, knows_short_cursors: bool) {
+    pub(super) fn report(&self, peer: Option<Peer>, place: u32) {
         let mut entries = self.roster.entries.lock();
         let Some(entry) = entries.get_mut(&self.process) else { return };
         if let Some(peer) = &peer {
             entry.cluster_addr.clone_from(&peer.cluster_addr);
         }
-        let (now, report) = (Instant::now(), Some(Report { peer, place, knows_short_cursors }));
+        let (now, report) = (Instant::now(), Some(Report { peer, place }));
         if entry.until <= now || entry.report != report {
             self.roster.changed.notify_one();
         }
@@ -145,9 +137,6 @@ impl Roster {
         entries.retain(|_, entry| entry.streams > 0 || entry.until > now);
         let valid = || entries.values().filter(|entry| entry.until > now);
         let reports = valid().filter_map(|entry| entry.report.as_ref());
-        let first_node_answers = self.first_node_answers.load(Relaxed);
-        let needs_long_cursors = reports.clone().any(|report| !report.knows_short_cursors)
-            || first_node_answers && self.has_older_proxy.load(Relaxed);
         // Those without a place come last.
         let mut serving: Vec<(u32, &Peer)> = reports
             .filter_map(|report| Some((report.place.wrapping_sub(1), report.peer.as_ref()?)))
@@ -180,8 +169,6 @@ impl Roster {
             let new = Peers {
                 number: list.as_ref().map_or(0, |list| list.number),
                 peers,
-                needs_long_cursors,
-                first_node_answers,
                 knows_short_cursors: true,
                 replica_processes: self.replicas.lock().clone(),
                 server_addresses: self.addresses.lock().clone(),
@@ -253,15 +240,12 @@ impl Links {
         loop {
             let read = |state: &codis_state::State| {
                 let data = state.data();
-                (replica_processes(data), admin_addrs(data), Compatibility::of(data))
+                (replica_processes(data), admin_addrs(data))
             };
-            if let Ok((replicas, admin_addrs, compatibility)) = self.node.read_stale(read).await {
-                self.roster.first_node_answers.store(compatibility.first_node_answers(), Relaxed);
+            if let Ok((replicas, admin_addrs)) = self.node.read_stale(read).await {
                 *self.roster.replicas.lock() = replicas;
                 *self.roster.admin_addrs.lock() = admin_addrs;
             }
-            let has_older_proxy = self.protocols().values().any(|protocol| *protocol < V6);
-            self.roster.has_older_proxy.store(has_older_proxy, Relaxed);
             *self.roster.addresses.lock() = self.servers.names().to_fallbacks();
             while updated.elapsed() >= STALL_MIN {
                 updated = Instant::now() + RECONNECT_MAX;
@@ -292,7 +276,7 @@ mod tests {
 
     fn serve(roster: &Arc<Roster>, process: u64, addr: &str, place: u32) -> Attendance {
         let attendance = roster.attend(process);
-        attendance.report(Some(Peer { addr: addr.to_owned(), ..Peer::default() }), place, true);
+        attendance.report(Some(Peer { addr: addr.to_owned(), ..Peer::default() }), place);
         attendance
     }
 
@@ -308,7 +292,7 @@ mod tests {
         let _others = [serve(&roster, 1, "new", 0), serve(&roster, 2, "second", 2)];
         let first = serve(&roster, 3, "first", 1);
         assert_eq!(listed(&roster, now), ["first", "second", "new"]);
-        first.report(None, 1, true);
+        first.report(None, 1);
         assert_eq!(listed(&roster, now), ["second", "new"]);
         let _back = serve(&roster, 3, "first", 1);
         assert_eq!(listed(&roster, now), ["second", "new", "first"]);
@@ -321,23 +305,8 @@ mod tests {
         assert_eq!(listed(&roster, now), ["a", "b"]);
         let _new = serve(&roster, 3, "a", 0);
         assert_eq!(listed(&roster, now), ["a", "b"]);
-        old.report(None, 1, true);
+        old.report(None, 1);
         assert_eq!(listed(&roster, now), ["a", "b"]);
-    }
-
-    #[test]
-    fn cursors_are_long_for_as_long_as_an_older_proxy_runs() {
-        let roster = Arc::new(Roster::default());
-        let needs_long_cursors = |now| {
-            roster.update(now);
-            roster.list().borrow().as_ref().map(|list| list.needs_long_cursors)
-        };
-        let (_new, old) = (serve(&roster, 1, "a", 1), roster.attend(2));
-        assert_eq!(needs_long_cursors(Instant::now()), Some(false));
-        old.report(None, 0, false);
-        assert_eq!(needs_long_cursors(Instant::now()), Some(true));
-        drop(old);
-        assert_eq!(needs_long_cursors(Instant::now() + ABSENCE_MAX), Some(false));
     }
 
     #[test]

@@ -11,7 +11,6 @@ use std::time::Duration;
 use codis_proto::REMOVED_KEY;
 use codis_proto::meta::v1 as pb;
 use codis_state::barrier;
-use codis_state::version::V6;
 use pb::Presence;
 use pb::command::Change;
 use tokio::sync::broadcast::Receiver;
@@ -224,7 +223,7 @@ fn known(data: &pb::State) -> BTreeMap<String, Known> {
                 .iter()
                 .flat_map(|id| data.groups.get(id))
                 .all(|it| !barrier::may_use(proxy, it));
-        let lacks_epoch = data.version >= V6 && proxy.lost_epoch == 0;
+        let lacks_epoch = proxy.lost_epoch == 0;
         let known = Known { process, presence, is_fenced_out, lacks_epoch };
         (token.clone(), known)
     };

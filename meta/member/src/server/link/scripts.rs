@@ -73,8 +73,7 @@ struct Owed {
     deadline: Instant,
 }
 
-/// The part of one stream in this. It begins with the proxy's first message about scripts, which
-/// older releases never send.
+/// The part of one stream in this. It begins with the proxy's first message about scripts.
 pub(super) struct Exchange {
     hub: Arc<Hub>,
     peer: Option<Peer>,

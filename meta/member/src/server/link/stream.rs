@@ -7,9 +7,8 @@ use codis_proto::link::v1::proxy_message::Body;
 use codis_proto::link::v1::{Demand, Done, MemberMessage, ProxyMessage, Verdict, member_message};
 use codis_proto::meta::v1::command::Change;
 use codis_proto::meta::v1::{Flush, ProxyRegister};
-use codis_state::limits::PROTOCOL_OF_ORDERS;
 use codis_state::restore::EPOCHS_SKIPPED;
-use codis_state::version::V5;
+use codis_state::version;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tonic::{Status, Streaming};
@@ -43,8 +42,8 @@ pub(super) struct Stream {
     at: Option<u64>,
     /// Whether the proxy has said that it stops.
     stopped: bool,
-    /// Whether the proxy understands orders.
-    takes_orders: bool,
+    /// The highest cluster version that the proxy supports.
+    protocol: u32,
     scripts: Exchange,
     /// Its part in the users' limits.
     claim: Claim,
@@ -90,7 +89,7 @@ impl Stream {
             stand,
             at: None,
             stopped: false,
-            takes_orders: register.protocol >= PROTOCOL_OF_ORDERS,
+            protocol: register.protocol,
             attendance: Some(attendance),
             takes_peers: false,
             unreached: None,
@@ -158,6 +157,11 @@ impl Stream {
                             let message = "a backup has just been restored: connect again";
                             return End::With(Status::unavailable(message));
                         }
+                        // It may have registered just before the version rose.
+                        let agreed = self.links.node.standing().borrow().version;
+                        if let Err(why) = version::check_program("the proxy", self.protocol, agreed) {
+                            return End::With(Status::failed_precondition(why));
+                        }
                         self.at = Some(epoch);
                         room.send(Ok(message));
                     },
@@ -195,14 +199,10 @@ impl Stream {
     /// Sends an order to the proxy.
     fn pass_on(&self, order: Order) {
         let number = order.number;
-        let error = if !self.takes_orders {
-            "this release of the proxy does not support this: upgrade it by hand"
-        } else if self.out.try_send(Ok(message(order))).is_err() {
-            "it does not read its messages: see its log"
-        } else {
-            return;
-        };
-        self.links.registry.done(Done { number, error: error.to_owned(), ..Done::default() });
+        if self.out.try_send(Ok(message(order))).is_err() {
+            let error = "it does not read its messages: see its log".to_owned();
+            self.links.registry.done(Done { number, error, ..Done::default() });
+        }
     }
 
     /// Decides whether it is the proxy's fault that it reaches no master, and tells the proxy.
@@ -218,17 +218,13 @@ impl Stream {
         failing
     }
 
-    /// Adds a client's flush to the history. Members before cluster version 5 could not read it.
+    /// Adds a client's flush to the history.
     fn record(&self, flush: Flush) {
         let node = self.links.node.clone();
-        if node.standing().borrow().version >= V5 {
-            let change = Change::Flush(Flush { proxy: self.token.clone(), ..flush });
-            // The proxy has logged it too.
-            let deadline = Instant::now() + super::CHANGE_TIMEOUT;
-            tokio::spawn(
-                async move { node.change_for("a client", None, 0, change, deadline).await },
-            );
-        }
+        let change = Change::Flush(Flush { proxy: self.token.clone(), ..flush });
+        // The proxy has logged it too.
+        let deadline = Instant::now() + super::CHANGE_TIMEOUT;
+        tokio::spawn(async move { node.change_for("a client", None, 0, change, deadline).await });
     }
 
     /// Handles a message from the proxy.
@@ -255,7 +251,7 @@ impl Stream {
                 self.takes_peers = stats.peer.is_some();
                 if let Some(attendance) = &self.attendance {
                     let peer = stats.peer.take().filter(|_| stats.serves);
-                    attendance.report(peer, stats.place, stats.knows_short_cursors);
+                    attendance.report(peer, stats.place);
                 }
                 self.links.registry.count_up(&self.token, stats);
             }
@@ -273,8 +269,8 @@ impl Stream {
             Some(Body::Register(_)) => {
                 return Err(Status::invalid_argument("a stream registers one proxy, once"));
             }
-            // A hint that is not needed, or a message of a type that only newer releases know.
-            Some(Body::Wanted(_)) | None => {}
+            // A message of a type that only newer releases know.
+            None => {}
         }
         Ok(())
     }

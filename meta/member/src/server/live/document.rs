@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use codis_problems::{Phrase, english, recognised};
+use codis_problems::{Phrase, english};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::{BigKey, BusyClient, HotKey};
 use codis_proto::meta::v1 as pb;
@@ -57,7 +57,7 @@ pub(super) fn of(status: &api::Status, meter: &Meter) -> Value {
         ("version", json!(env!("CARGO_PKG_VERSION"))),
         ("epoch", json!(status.epoch)),
         ("problems", status.problems.iter().map(crate::json::of_problem).collect()),
-        // The same as texts, which pages of release 0.2 read.
+        // Their texts, which say how many of them are severe.
         ("severe", json!(status.warnings[..severe.min(status.warnings.len())])),
         ("notes", json!(status.warnings[severe.min(status.warnings.len())..])),
         ("load", json!(hour::sample(&meter.all(), clients, masters))),
@@ -159,9 +159,9 @@ fn phrase(shown: &Phrase) -> Value {
     ])
 }
 
-/// A reason that the status has as text, with its code if it has one.
-fn reason(text: &str) -> Value {
-    recognised(text).as_ref().map_or_else(|| object([("text", json!(text))]), phrase)
+/// A reason; an empty text if there is none.
+fn reason(code: Option<&Phrase>) -> Value {
+    code.map_or_else(|| object([("text", json!(""))]), phrase)
 }
 
 fn state((tone, shown): (Tone, Phrase)) -> Value {
@@ -209,14 +209,14 @@ fn moves(moves: &api::Moves) -> Value {
     let source = |source: &api::MoveSource| {
         object([
             ("addr", json!(source.addr)),
-            ("doing", reason(&source.doing)),
+            ("doing", reason(source.doing_code.as_ref())),
             ("keys_total", json!(source.keys_total)),
             ("keys_moved", json!(source.keys_moved)),
             ("bytes_total", json!(source.bytes_total)),
             ("bytes_moved", json!(source.bytes_moved)),
             ("keys_per_s", json!(source.keys_a_second)),
             ("bytes_per_s", json!(source.bytes_a_second)),
-            ("trouble", reason(&source.trouble)),
+            ("trouble", reason(source.trouble_code.as_ref())),
         ])
     };
     object([
@@ -248,7 +248,7 @@ fn group(group: &api::Group, rates: Option<&BTreeMap<&str, u64>>) -> Value {
         ("write_acks", json!(group.write_acks)),
         ("out_of_sync", json!(group.out_of_sync)),
         ("promotion", json!(promotion)),
-        ("promotion_failure", reason(&group.promotion_failure)),
+        ("promotion_failure", reason(group.promotion_failure_code.as_ref())),
         ("order", json!(order)),
         ("servers", group.servers.iter().enumerate().map(one).collect()),
     ])
@@ -274,11 +274,14 @@ fn server(server: &api::Server, judged: (Tone, Phrase), ops: Option<u64>) -> Val
         ("datacenter", json!(server.datacenter)),
         ("replica_reads", json!(server.replica_reads)),
         ("sync", json!(sync)),
-        ("sync_failure", reason(&server.sync_failure)),
-        ("deposed", json!(server.deposed.as_ref().map(|deposed| reason(&deposed.reason)))),
+        ("sync_failure", reason(server.sync_failure_code.as_ref())),
+        (
+            "deposed",
+            json!(server.deposed.as_ref().map(|deposed| reason(deposed.reason_code.as_ref()))),
+        ),
         ("asked", json!(server.facts.is_some())),
         ("state", state(judged)),
-        ("error", reason(&facts.error)),
+        ("error", reason(facts.error_code.as_ref())),
         ("problem", json!(facts.problem.as_ref().map(crate::json::of_problem))),
         ("version", json!(facts.version)),
         ("role", json!(facts.role)),

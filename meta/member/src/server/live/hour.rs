@@ -98,8 +98,7 @@ impl Hour {
     async fn ask_leader(&self, sources: &Sources) {
         let last = self.samples.lock().last_key_value().map_or(0, |(at, _)| *at);
         let answer = leader::ask(&sources.node, &sources.peers, leader::HOUR_PATH, last).await;
-        // Without a leader, there are no samples to miss. A leader with an older release may not
-        // support this request.
+        // Without a leader, there are no samples to miss.
         if let Ok(bytes) = answer
             && let Ok(samples) = serde_json::from_slice(&bytes)
         {

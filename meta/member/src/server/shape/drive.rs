@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::admin_server::Admin as _;
-use codis_problems::problem;
+use codis_problems::{Reason, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_raft::node::{ChangeError, Job, JobError, Wake, unix_ms};
@@ -150,7 +150,8 @@ async fn pass(
     memory.tried.retain(|(step, ..)| due.contains(step) || disturbs_clients(step));
     let failures = memory.tried.iter().filter(|(step, ..)| due.contains(step));
     let failures = failures.filter_map(|(.., failure)| failure.as_ref());
-    let failures: Vec<_> = failures.map(|reason| problem!(StepRefused { reason })).collect();
+    let failures: Vec<_> =
+        failures.map(|reason| problem!(StepRefused { reason: Reason::quote(reason) })).collect();
     let (mut problems, mut waits) = (healing.problems, shaping.problems);
     if goal.is_some() { &mut waits } else { &mut problems }.extend(failures);
     let spares = data.spares.iter().map(|(address, spare)| world.show(address, spare)).collect();

@@ -11,7 +11,6 @@ use codis_problems::problem;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Observation, Reset};
 use codis_state::spares::{is_replaced, members};
-use codis_state::version::V6;
 use pb::command::Change;
 use pb::server_retire::Fate;
 
@@ -35,7 +34,7 @@ pub(super) fn next(world: &World<'_>, overdue: &BTreeSet<String>, syncs: &mut Sy
     // A group of the primary without any server comes first.
     if let Some(step) = staffing::next(world) {
         next.change(step);
-    } else if world.standby.is_none() || world.data.version >= V6 {
+    } else {
         world.data.groups.values().for_each(|group| retire_replaced(world, group, &mut next));
         replace(world, syncs, &mut next);
     }

@@ -10,12 +10,9 @@ use codis_problems::{Code, Problem, Subject, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::risks::must_fit_successor;
 use codis_reconcile::{Observation, can_restore};
-use codis_state::compatibility::Compatibility;
 use codis_state::goal::{destination, leave_of};
-use codis_state::script_keys::may_have_misplaced;
 use codis_state::settings::{self, Setting};
 use codis_state::spares::members;
-use codis_state::version::V6;
 use pb::command::Change;
 use pb::server_retire::Fate;
 
@@ -199,7 +196,7 @@ fn take(
 pub(super) fn is_unsynced(server: &pb::Server) -> bool {
     // A group's first master has never followed either, and may be kept after a failover.
     let is_new = !server.has_followed && server.deposed.is_none();
-    is_new && server.sync.is_none() && !server.sync_failure.is_empty()
+    is_new && server.sync.is_none() && server.sync_failure_code.is_some()
 }
 
 fn await_replica(
@@ -222,9 +219,11 @@ fn await_replica(
         let (address, run_id) = (server.address.clone(), seen.stored_run_id().to_owned());
         next.change(Change::GroupSyncBegin(pb::GroupSyncBegin { address, run_id }));
     }
-    next.problems.push(match server.sync_failure.as_str() {
-        "" => problem!(AwaitsReplica { server: server.address, group: group.id }),
-        reason => problem!(ReplicaUnsynced { server: server.address, group: group.id, reason }),
+    next.problems.push(match &server.sync_failure_code {
+        None => problem!(AwaitsReplica { server: server.address, group: group.id }),
+        Some(reason) => {
+            problem!(ReplicaUnsynced { server: server.address, group: group.id, reason })
+        }
     });
 }
 
@@ -261,7 +260,7 @@ fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next)
     next.problems
         .extend(behind.map(|it| problem!(AwaitsReplica { server: it.address, group: group.id })));
     if order(master).is_some() && world.standby.is_none() {
-        let failure = Some(&group.promotion_failure).filter(|reason| !reason.is_empty());
+        let failure = group.promotion_failure_code.as_ref();
         next.problems.extend(failure.map(|reason| problem!(StepRefused { reason })));
         let is_small = |it: &pb::Server| {
             world.answer(&it.address).is_some_and(|seen| world.is_too_small(group, seen))
@@ -319,7 +318,7 @@ fn leave(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Next)
 fn becomes_a_copy(world: &World<'_>, group: &pb::Group, replica: &pb::Server) -> bool {
     let is_kept = replica.deposed.as_ref().is_some_and(|deposed| deposed.kept);
     world.answer(&replica.address).is_some_and(|seen| !seen.is_master() || seen.group == group.id)
-        && replica.sync_failure.is_empty()
+        && replica.sync_failure_code.is_none()
         && !is_kept
 }
 
@@ -332,7 +331,7 @@ fn promote(world: &World<'_>, goal: &pb::Goal, group: &pb::Group, next: &mut Nex
     let is_fit = world.is_in_step(group, server) && !world.is_leaving(&server.address);
     if group.promotion.is_some() {
         next.problems.push(problem!(AwaitsMaster { group: group.id }));
-    } else if at > 0 && group.promotion_failure.is_empty() && is_fit {
+    } else if at > 0 && group.promotion_failure_code.is_none() && is_fit {
         next.promote(group, server);
     }
 }
@@ -383,11 +382,10 @@ fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
         return next.steps.extend(assignments(&offline).into_iter().map(Step::Assign));
     }
     if let Some(first) = moves.first() {
-        let reason = &data.slots[first.slot as usize].given_up;
+        let reason = &data.slots[first.slot as usize].given_up_code;
         let (count, first) = (moves.len(), first.slot);
-        next.problems.extend(
-            (!reason.is_empty()).then(|| problem!(MovesAbandoned { count, first, reason })),
-        );
+        next.problems
+            .extend(reason.is_some().then(|| problem!(MovesAbandoned { count, first, reason })));
         return next.steps.push(Step::Move(moves));
     }
     for group in goal.drained.iter().filter_map(|id| data.groups.get(id)) {
@@ -409,9 +407,9 @@ fn place(world: &World<'_>, goal: &pb::Goal, next: &mut Next) {
             next.problems.push(problem!(AwaitsOldCopies { group: group.id }));
             continue;
         }
-        match if is_dead || is_standby { Ok(0) } else { left_keys(world, goal, group) } {
-            Ok(keys) => dissolve(world, (goal, group), keys, next),
-            Err(problem) => next.problems.push(*problem),
+        match (!is_dead && !is_standby).then(|| keys_in_the_way(world, goal, group)).flatten() {
+            None => dissolve(world, (goal, group), next),
+            Some(problem) => next.problems.push(problem),
         }
     }
 }
@@ -428,24 +426,21 @@ fn lacks_replica(world: &World<'_>, goal: &pb::Goal, id: u32) -> Option<Problem>
     (!has_replica).then(|| problem!(AwaitsNewReplica { server: gone.address, group: id }))
 }
 
-/// How many keys leave the product with a drained master, or why it must stay. The pool names such
-/// keys itself.
-fn left_keys(world: &World<'_>, goal: &pb::Goal, group: &pb::Group) -> Result<u64, Box<Problem>> {
+/// Why a drained master must stay, if it may still have keys. The pool names such keys itself.
+fn keys_in_the_way(world: &World<'_>, goal: &pb::Goal, group: &pb::Group) -> Option<Problem> {
     let is_pooled =
         |master: &&String| goal.leaves.iter().any(|it| it.address == **master && it.to_pool);
     let master = group.servers.first().map(|master| &master.address);
-    let Some(server) = master.filter(|master| !is_pooled(master)) else { return Ok(0) };
-    let keeps =
-        Compatibility::of(world.data).keeps_drained_keys() || may_have_misplaced(world.data);
+    let server = master.filter(|master| !is_pooled(master))?;
     match world.answer(server).map(Observation::keys_of_clients) {
-        None => Err(problem!(AwaitsMaster { group: group.id }).into()),
-        Some(keys @ 1..) if keeps => Err(problem!(DrainedServerHasKeys { server, keys }).into()),
-        Some(keys) => Ok(keys),
+        None => Some(problem!(AwaitsMaster { group: group.id })),
+        Some(0) => None,
+        Some(keys) => Some(problem!(DrainedServerHasKeys { server, keys })),
     }
 }
 
-/// Removes a group that has neither slots nor old copies. Its master keeps its `keys`.
-fn dissolve(world: &World<'_>, (goal, group): (&pb::Goal, &pb::Group), keys: u64, next: &mut Next) {
+/// Removes a group that has neither slots nor old copies.
+fn dissolve(world: &World<'_>, (goal, group): (&pb::Goal, &pb::Group), next: &mut Next) {
     for (position, server) in group.servers.iter().enumerate().rev() {
         let leave = goal.leaves.iter().find(|leave| leave.address == server.address);
         let is_copy = (position > 0 || world.standby.is_some()) && world.is_in_step(group, server);
@@ -456,12 +451,7 @@ fn dissolve(world: &World<'_>, (goal, group): (&pb::Goal, &pb::Group), keys: u64
             Some(leave) if leave.to_pool => Fate::Pool,
             _ => Fate::Freed,
         };
-        next.change(Change::ServerRetire(pb::ServerRetire {
-            address: server.address.clone(),
-            fate: fate.into(),
-            // An older member would remember another checksum of the change.
-            left_keys: if position == 0 && world.data.version >= V6 { keys } else { 0 },
-        }));
+        next.retire(server, fate);
     }
     next.change(Change::GroupRemove(pb::GroupRemove { group: group.id }));
 }

@@ -8,7 +8,6 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::limits::{GROUP_SERVERS_MAX, SLOT_COUNT, SPARES_MAX};
 use codis_state::spares::members;
-use codis_state::version::V5;
 use codis_state::{goal, server_address};
 
 use super::zones;
@@ -29,8 +28,6 @@ pub(in crate::server) struct Wanted {
     /// The servers whose data may be deleted.
     pub(super) wipe: BTreeSet<String>,
     pub(super) mode: Mode,
-    /// The goal may have the fields of cluster version 5: the members and the caller know them.
-    pub(super) has_v5_fields: bool,
     /// See `PlanShapeRequest.prune`.
     pub(super) prunes: bool,
     /// `create` has found a product that has changed since it was created.
@@ -158,10 +155,8 @@ impl Wanted {
         }
         let (groups, mode) = (given.groups.map(|groups| groups as usize), request.mode());
         let wipe = request.wipe.iter().map(canonical).collect::<Result<_, _>>()?;
-        let has_v5_fields = data.version.min(request.caller_version) >= V5;
-        let prunes = request.prune && has_v5_fields;
         let mut wanted =
-            Self { servers, size, wipe, mode, has_v5_fields, prunes, ..Self::default() };
+            Self { servers, size, wipe, mode, prunes: request.prune, ..Self::default() };
         wanted.groups = match mode {
             Mode::Apply | Mode::Shrink => {
                 groups.ok_or("the declaration must give the number of groups")?

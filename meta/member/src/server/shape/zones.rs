@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use codis_proto::meta::v1 as pb;
-use codis_state::compatibility::Compatibility;
 
 /// Two spellings that would count as two zones.
 #[derive(Debug, thiserror::Error)]
@@ -22,9 +21,6 @@ pub(in crate::server) fn check<'a>(
     data: &'a pb::State,
     mut given: BTreeMap<&'a str, &'a str>,
 ) -> Result<(), ZoneClash> {
-    if !Compatibility::of(data).refuses_similar_zones() {
-        return Ok(());
-    }
     let servers = data.groups.values().flat_map(|group| &group.servers);
     let spares = data.spares.iter().map(|(address, spare)| (address, &spare.datacenter));
     let folded = |zone: &str| zone.trim().to_lowercase();

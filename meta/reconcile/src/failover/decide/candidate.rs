@@ -168,7 +168,7 @@ impl Candidate {
         let syncing = match server.sync {
             Some(sync) if sync.running => Syncing::Running,
             Some(_) => Syncing::Waiting,
-            None if server.sync_failure.is_empty() => Syncing::No,
+            None if server.sync_failure_code.is_none() => Syncing::No,
             None => Syncing::Failed,
         };
         let past = match &server.deposed {

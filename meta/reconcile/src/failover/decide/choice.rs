@@ -15,7 +15,6 @@ use std::cmp::{Ordering, Reverse};
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V3;
 
 use super::candidate::{Candidate, CandidateStatus, Link, Past, Syncing, priority};
 use super::flaw::{Flaw, Flaws, Obstacle};
@@ -195,7 +194,7 @@ impl<'a> Election<'a> {
         others: impl Iterator<Item = Entry<'a>> + Clone,
     ) -> Option<Entry<'a>> {
         // A winner that is a master already has failed as a donor before.
-        let may_donate = self.group.version >= V3 && !winner.1.is_master();
+        let may_donate = !winner.1.is_master();
         // A donor is a master for a moment, and its heir would copy the evictions.
         let may_donate =
             may_donate && !(self.is_too_small(winner.1) && winner.1.eviction().is_some());

@@ -5,7 +5,6 @@ use std::time::Duration;
 use codis_conventions::shell::word;
 use codis_problems::{Problem, Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V4;
 
 use super::candidate::{Candidate, Data, candidates};
 use super::choice::{Election, Successor};
@@ -56,8 +55,7 @@ pub(crate) fn decide(inputs: Inputs<'_>, health: Health) -> Decided<Vec<Action>>
 /// once, and when that is over. It asks no question, and so never delays a failover.
 pub(crate) fn strand(inputs: Inputs<'_>, health: Health) -> Option<Action> {
     let Inputs { group, facts, .. } = inputs;
-    let applies =
-        group.version >= V4 && group.authority() == Authority::Leader && !group.replicas.is_empty();
+    let applies = group.authority() == Authority::Leader && !group.replicas.is_empty();
     let is_stranded = match health {
         _ if !applies => false,
         Health::Healthy | Health::Ticked => false,
@@ -178,7 +176,7 @@ fn follow_outside(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
 /// The master has paused writes, and will exit. Proxies are not asked, because it says so itself.
 fn shuts_down(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
     let Inputs { group, facts, .. } = inputs;
-    if group.authority() != Authority::Leader || group.version < V4 {
+    if group.authority() != Authority::Leader {
         return Ok(Vec::new());
     }
     let master = facts.info(&group.master.address)?.as_ref().ok();
@@ -333,7 +331,7 @@ fn restarted(inputs: Inputs<'_>, master: &Observation) -> Decided<Vec<Action>> {
             let report = if let Some(seconds) = left.map(|left| left.as_secs() + 1) {
                 report!(inputs, RestartedMasterResumes { seconds }, flaws)
             } else {
-                let reason = flaws.first().map_or("", |first| &first.text).to_owned();
+                let reason = flaws.first().cloned();
                 report!(inputs, MasterAwaitsReplica { reason }, flaws)
             };
             return Ok(vec![Action::Remember(Note::Waits), report]);

@@ -17,10 +17,10 @@ pub(crate) fn decide(answer: &Answer) -> Vec<Repair> {
         }
         Err(_) => return Vec::new(),
     };
-    let (settings, is_sealed) = (&seen.settings, !seen.has(Finding::PlainMarks));
-    let is_admitted = is_sealed && seen.is_admitted && seen.is_master();
+    let settings = &seen.settings;
+    let is_admitted = seen.is_admitted && seen.is_master();
     // Only a copy shows later who has changed the setting.
-    let can_undo = is_sealed && !seen.has(Finding::NoUsers);
+    let can_undo = !seen.has(Finding::NoUsers);
     let keeps_files = settings.deletes_sync_files == Some(false);
     let all = [
         (Repair::ServeStaleData, seen.has(Finding::RefusesStaleReads)),

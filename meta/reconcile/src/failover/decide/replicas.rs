@@ -11,7 +11,6 @@ use codis_conventions::server_errors::Condition;
 use codis_conventions::shell::word;
 use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
-use codis_state::limits::REASON_BYTES_MAX;
 
 use super::{Inputs, links};
 use crate::failover::act::Action;
@@ -48,7 +47,7 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
         let backs_off = remembered.synced.as_ref().is_some_and(|(at, run_id)| {
             let is_repaired = polled.is_some_and(|it| !it.is_run(run_id) || it.is_linked());
             let pause = if is_repaired { RETRY_EVERY } else { BACKOFF };
-            !server.sync_failure.is_empty() && is_within(Some(*at), pause, facts.now)
+            server.sync_failure_code.is_some() && is_within(Some(*at), pause, facts.now)
         });
         let may_be_promoted = group.has_sentinels
             && !server.restarted
@@ -84,7 +83,7 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
             {
                 sync(inputs, server, "another replica")?
             }
-            (None, Some(polled)) if is_linked && !server.sync_failure.is_empty() => {
+            (None, Some(polled)) if is_linked && server.sync_failure_code.is_some() => {
                 [protect(inputs, server, polled), confirm(inputs, server)?].concat()
             }
             (None, Some(polled)) if is_linked => protect(inputs, server, polled),
@@ -196,7 +195,7 @@ fn take_back(
     Ok(actions)
 }
 
-/// What to do with a server that is kept. The state cuts long reasons, and must not cut a command.
+/// What to do with a server that is kept.
 fn why_kept(
     (group, keep_diverged): (u32, bool),
     (address, seen): (&str, &Observation),
@@ -204,11 +203,7 @@ fn why_kept(
 ) -> Reason {
     let setting = if keep_diverged { " (failover_keep_diverged)" } else { "" };
     let (remedy, quoted) = (save_command(address, seen), word(address));
-    let whole = reason!(Kept { setting, reason, remedy, group, quoted });
-    match whole.to_string().len() <= REASON_BYTES_MAX {
-        true => whole,
-        false => reason!(KeptBriefly { setting, reason, remedy, quoted }),
-    }
+    reason!(Kept { setting, reason, remedy, group, quoted })
 }
 
 /// The command that writes a server's data to a file. A replica without a link sends no snapshot.
@@ -248,10 +243,12 @@ mod tests {
     #[test]
     fn the_commands_for_a_kept_server_stay_whole_in_the_state() {
         let long = "codis-redis-11-0.codis-redis.production.svc.cluster.local:6379";
-        for (address, ending) in [("10.0.0.1:6379", "--force`"), (long, "--confirm`")] {
+        for address in ["10.0.0.1:6379", long] {
             let has = reason!(ExtraBytes { bytes: 123_456, seconds: 100 });
-            let why = why_kept((11, true), (address, &Observation::default()), &has).to_string();
-            assert!(codis_state::reason(&why).ends_with(ending), "{why}");
+            let why = why_kept((11, true), (address, &Observation::default()), &has);
+            let stored = codis_state::reasons::stored(Some(&why.clone().into()));
+            assert_eq!(codis_state::reasons::text_of(stored.as_ref()), why.to_string());
+            assert!(why.to_string().ends_with("--force`"), "{why}");
         }
     }
 }

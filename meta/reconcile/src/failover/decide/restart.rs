@@ -2,7 +2,6 @@
 
 use codis_conventions::info::Info;
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V6;
 use pb::data_loss::{Cause, Extent};
 
 use super::Inputs;
@@ -23,9 +22,7 @@ pub(super) fn with_loss(inputs: Inputs<'_>, mut actions: Vec<Action>) -> Vec<Act
     let restart = admitted.and_then(|seen| {
         let run_id = seen.stored_run_id().to_owned();
         let loss = loss(inputs, seen)?;
-        let has_all_data = inputs.group.version >= V6
-            && loss.extent() == Extent::LastSecond
-            && has_stopped_cleanly(inputs, seen);
+        let has_all_data = loss.extent() == Extent::LastSecond && has_stopped_cleanly(inputs, seen);
         Some(pb::MasterRestarted { loss: Some(loss), run_id, has_all_data })
     });
     if let Some(restart) = restart {
@@ -65,7 +62,7 @@ pub(super) fn loss(inputs: Inputs<'_>, seen: &Observation) -> Option<pb::DataLos
         lag_ms: ticks.saturating_mul(1000),
         keys: keys.map(|before| pb::KeyCounts { before, after: seen.keys_of_clients() }),
         expires: inputs.is_cache(seen),
-        tick: if group.version >= V6 { seen.tick } else { 0 },
+        tick: seen.tick,
         ..pb::DataLoss::default()
     })
 }

@@ -7,7 +7,6 @@
 use codis_conventions::shell::word;
 use codis_problems::{Problem, problem, role};
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V1;
 
 use crate::failover::act::Action;
 use crate::failover::group::Group;
@@ -58,14 +57,8 @@ pub(crate) fn decide(group: &Group, server: &pb::Server, facts: &Facts) -> Decid
 }
 
 fn of_replica(of: &Group, server: &str, seen: &Observation) -> Option<Problem> {
-    let (group, quoted) = (of.id, word(server));
-    match seen.is_master() {
-        // Later versions sync it, or say why they do not.
-        true => {
-            (of.version == V1).then(|| problem!(ReplicaFollowsNobody { server, group, quoted }))
-        }
-        false => seen.without_client(server, group),
-    }
+    // The rules sync one that is a master, or say why they do not.
+    seen.without_client(server, of.id).filter(|_| !seen.is_master())
 }
 
 fn of_master(group: &Group, seen: &Observation) -> Option<Problem> {

@@ -1,7 +1,6 @@
 //! Decides the next step of a running sync.
 
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V6;
 
 use crate::failover::gate::{self, Expendable, Ground, Objection};
 use crate::failover::group::Group;
@@ -39,11 +38,9 @@ pub(crate) fn decide(
             return Ok(allowed.map(SyncStep::Detach));
         }
         let names_master = link.is_ok_and(|link| seen.master() == Some(link));
-        // A link through the old address would last until it breaks. Earlier cluster versions do
-        // not record which syncs are for a new one.
-        let may_be_new =
-            server.sync.is_some_and(|it| it.has_new_address) || group.version < V6 && !told;
-        let is_by_old_address = may_be_new && !names_master;
+        // A link through the old address would last until it breaks.
+        let is_new = server.sync.is_some_and(|it| it.has_new_address);
+        let is_by_old_address = is_new && !names_master;
         if seen.is_linked_to(of) && !is_by_old_address && !facts.is_misdirected(group, seen) {
             return Ok(Ok(SyncStep::Done));
         }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
-use codis_state::VERSION;
 use pb::data_loss::Extent;
 
 use super::candidate::{Candidate, Data, Link, Past, Run, Syncing, Tenure};
@@ -63,7 +62,7 @@ fn elect<T>(
 ) -> T {
     let master = pb::Server { datacenter: "here".into(), restarted: true, ..Default::default() };
     let after = Duration::from_secs(2);
-    let group = Group { master, acks, after, version: VERSION, ..Group::default() };
+    let group = Group { master, acks, after, ..Group::default() };
     let releases: Vec<_> = candidates.iter().filter_map(Candidate::seen).collect();
     rule(Election { group: &group, candidates, last: &Last::at(last), releases: &releases })
 }
@@ -563,15 +562,11 @@ fn a_master_that_shuts_down_is_replaced_only_by_a_replica_with_all_its_writes() 
 
 /// The failover of a group with `write_acks=2`, whose master is silent for one proxy. `other` is a
 /// replica that could not be cut off. The last sync of the best one has failed.
-fn fail_over_beside(
-    other: pb::Server,
-    proxies: usize,
-    version: u32,
-) -> (Option<pb::Loss>, Vec<String>) {
-    let (address, sync_failure) = ("best".into(), "no answer".into());
-    let best = pb::Server { address, sync_failure, in_step: true, ..Default::default() };
+fn fail_over_beside(other: pb::Server, proxies: usize) -> (Option<pb::Loss>, Vec<String>) {
+    let (address, sync_failure_code) = ("best".into(), Some(Default::default()));
+    let best = pb::Server { address, sync_failure_code, in_step: true, ..Default::default() };
     let (replicas, after) = (vec![best, other], Duration::from_secs(2));
-    let group = &Group { replicas, after, proxies, version, acks: 2, ..Group::default() };
+    let group = &Group { replicas, after, proxies, acks: 2, ..Group::default() };
     let failed = tokio::time::Instant::now();
     let mut facts = Facts::new(Default::default(), failed + 2 * after, 0);
     facts.add_cut(group, [("other".to_owned(), Reason::quote("it loads"))].into());
@@ -592,17 +587,16 @@ fn fail_over_beside(
 fn with_write_acks_a_master_is_in_use_if_a_delayed_sync_can_bring_a_replica_back_to_it() {
     let other = pb::Server { address: "other".into(), in_step: true, ..Default::default() };
     let syncing = pb::Server { sync: Some(pb::Sync::default()), ..other.clone() };
-    let failed = pb::Server { sync_failure: "no answer".into(), ..other.clone() };
+    let failed = pb::Server { sync_failure_code: Some(Default::default()), ..other.clone() };
     let new = pb::Server { in_step: false, ..syncing.clone() };
-    for (other, proxies, version, in_use) in [
-        (other, 2, 6, false),
-        (syncing.clone(), 2, 6, true),
-        (syncing, 1, 6, false),
-        (failed, 2, 6, true),
-        (new.clone(), 2, 6, false),
-        (new, 2, 5, true),
+    for (other, proxies, in_use) in [
+        (other, 2, false),
+        (syncing.clone(), 2, true),
+        (syncing, 1, false),
+        (failed, 2, true),
+        (new, 2, false),
     ] {
-        let (loss, compared) = fail_over_beside(other.clone(), proxies, version);
+        let (loss, compared) = fail_over_beside(other.clone(), proxies);
         assert_eq!(loss.map(|it| it.in_use), in_use.then_some(true), "{other:?} {proxies}");
         assert_eq!(compared, ["best"]);
     }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
-use codis_state::VERSION;
 use codis_testbed::sized;
 use tokio::time::Instant;
 
@@ -56,7 +55,6 @@ impl Case {
             id: 1,
             master: records.next().expect("it has a master"),
             replicas: records.collect(),
-            version: VERSION,
             acks: self.write_acks,
             after: Duration::from_secs(2),
             lag_max: Some(Duration::from_secs(1)),

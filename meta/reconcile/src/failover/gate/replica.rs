@@ -276,7 +276,7 @@ fn may_lose_data(
     // earlier attempt. One that is already left to an operator stays so.
     let was_donor = |it: &pb::promotion::Failover| {
         let has_given = it.tick > 0 && seen.tick == it.tick && lead(seen, master).is_some();
-        seen.is_admitted && has_given && server.sync_failure.is_empty()
+        seen.is_admitted && has_given && server.sync_failure_code.is_none()
     };
     match promotion.failover.as_ref().is_some_and(was_donor) {
         true => Err(Objection::Wait(why)),
@@ -347,8 +347,12 @@ mod tests {
             (seen(49, true, "old"), "", false),
             (seen(51, true, "old"), "", false),
         ] {
-            let (address, sync_failure) = ("a:1".into(), sync_failure.into());
-            let server = pb::Server { address, sync_failure, ..Default::default() };
+            let failure = (!sync_failure.is_empty()).then(|| Reason::quote(sync_failure).into());
+            let server = pb::Server {
+                address: "a:1".into(),
+                sync_failure_code: failure,
+                ..Default::default()
+            };
             let (group, ground) = (Group::default(), Ground::Promotion(&promotion));
             let objection = may_lose_data(&group, (&server, &other), &master, ground);
             let waits = matches!(objection.expect_err("it has keys"), Objection::Wait(_));

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V4;
 
 use super::steps::ServerProgress;
 use crate::failover::group::Group;
@@ -22,7 +21,7 @@ pub(super) fn news(
     let steps: BTreeMap<&String, &ServerProgress> =
         steps.iter().map(|step| (&step.address, step)).collect();
     let mut news = pb::ServersSeen::default();
-    for group in groups.iter().filter(|group| group.version >= V4) {
+    for group in groups {
         let answer = |it: &pb::Server| poll.get(&it.address)?.answer();
         for server in group.replicas.iter().chain([&group.master]) {
             let errors = answer(server).and_then(|seen| errors(server, seen));

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use codis_conventions::info::ListedReplica;
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V5;
 
 use crate::failover::group::Group;
 use crate::server::findings::Finding;
@@ -39,7 +38,7 @@ pub(super) fn news(groups: &[Group], before: &Poll, poll: &mut Poll) -> BTreeMap
                 findings.extend(is_indistinct.then_some(Finding::Indistinct));
                 findings.extend(has_outside.then_some(Finding::OutsideReplicas));
             }
-            if group.version >= V5 && name != server.listed_as {
+            if name != server.listed_as {
                 news.insert(server.address.clone(), name);
             }
         }
@@ -170,7 +169,7 @@ mod tests {
             ..pb::Server::default()
         };
         let (master, replicas) = (server("m:1", ""), vec![server("r:1", known)]);
-        let group = Group { master, replicas, version: V5, ..Group::default() };
+        let group = Group { master, replicas, ..Group::default() };
         let name = news(&[group], &before, &mut poll).remove("r:1");
         (name, poll["r:1"].last.has(Finding::Indistinct))
     }

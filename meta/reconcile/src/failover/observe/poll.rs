@@ -12,7 +12,6 @@ use codis_raft::node::unix_ms;
 use codis_service::names::is_name;
 use codis_state::own_replicas;
 use codis_state::promotion::holds_clients;
-use codis_state::version::V5;
 use futures_util::StreamExt;
 use futures_util::stream;
 use pb::command::Change;
@@ -233,7 +232,7 @@ async fn poll_spares<M: Member, S: Masters>(
     is_patient: bool,
 ) -> Result<Vec<(String, Polled)>, Lost> {
     let named = |state: &pb::State| -> Vec<String> {
-        state.spares.keys().filter(|it| state.version >= V5 && is_name(it)).cloned().collect()
+        state.spares.keys().filter(|it| is_name(it)).cloned().collect()
     };
     let one = |address: String| async move {
         let before = context.polled().get(&address).cloned().unwrap_or_default();

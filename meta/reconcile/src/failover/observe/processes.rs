@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use codis_proto::meta::v1 as pb;
-use codis_state::version::V5;
 
 use crate::failover::group::Group;
 use crate::server::Polled;
@@ -64,7 +63,7 @@ pub(super) fn zones(groups: &[Group], poll: &BTreeMap<String, Polled>) -> BTreeM
         let zone = seen.announced_zone().filter(|it| *it != server.datacenter)?;
         Some((server.address.clone(), zone.to_owned()))
     };
-    groups.iter().filter(|group| group.version >= V5).flat_map(servers).filter_map(one).collect()
+    groups.iter().flat_map(servers).filter_map(one).collect()
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub(crate) struct Votes {
     /// How many proxies have sent it no requests lately.
     pub(crate) idle: usize,
     /// The time since the last reply to any proxy that reports a silence or is idle, and the age of
-    /// their oldest request that may take long. Older proxies report neither.
+    /// their oldest request that may take long.
     pub(crate) unheard: Option<Duration>,
     pub(crate) work: Option<Duration>,
     /// A proxy gets its replies late.
@@ -48,7 +48,7 @@ pub(crate) struct Votes {
 pub(crate) struct Vote {
     /// Since a request has been waiting.
     pub(crate) waited: Duration,
-    /// Since its last reply. Older proxies do not report that.
+    /// Since its last reply.
     pub(crate) unheard: Option<Duration>,
     /// The time since the report.
     pub(crate) age: Duration,

@@ -88,8 +88,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let needs = Needs { release: source.release.clone(), id, offset };
         let time = source.all_well(vec![request(&["TIME"])]).await?.pop();
         let time = time.as_ref().and_then(read_clock);
-        let clock =
-            (time.ok_or_else(|| unfit!(source, UnlikeRedis { command: "TIME" }))?, self.net.now());
+        let clock = (
+            time.ok_or_else(|| {
+                unfit!(source, UnlikeRedis { command: codis_problems::Reason::quote("TIME") })
+            })?,
+            self.net.now(),
+        );
         let replicas = plan.replicas.iter().filter(|_| ranks == Ranks::Not);
         for address in replicas.chain([&plan.source.address]) {
             match self.begin_at(plan, address, &needs).await {

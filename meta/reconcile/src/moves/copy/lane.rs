@@ -1,9 +1,9 @@
 //! A target of copies, and its pending writes.
 
-use codis_conventions::server_errors::Condition;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use codis_conventions::server_errors::Condition;
 use codis_problems::reason;
 
 use super::super::board::Board;
@@ -13,7 +13,6 @@ use super::super::formats::Converter;
 use super::super::keys::Named;
 use super::super::link::{CALL_MAX, Link};
 use super::super::memory::Memory;
-use super::super::names::shown;
 use super::super::plan::GroupMaster;
 use super::super::trouble::Trouble;
 use super::super::usage::Usage;
@@ -246,8 +245,7 @@ impl<'p, C: Connection> Lane<'p, C> {
         let Some((sent, batch)) = self.sent.pop_front() else { return Ok(()) };
         self.answered = Some(sent);
         let answers = self.link.answers(batch.requests().1, STEP_MAX).await?;
-        let keys =
-            batch.read(&answers).map_err(|(key, why)| self.link.refused(&copy_of(&key), &why))?;
+        let keys = batch.read(&answers).map_err(|(key, why)| self.link.refused_copy(&key, &why))?;
         keys.iter().for_each(|_| self.foreign_counts.add(batch.database, -1));
         there.extend(keys.into_iter().map(|key| (batch.database, key)));
         Ok(())
@@ -307,7 +305,7 @@ impl<'p, C: Connection> Lane<'p, C> {
                 Value::Error(why)
                     if Condition::UnknownCommand.is_in(&why) && why.contains("'XIDMPRECORD'") => {}
                 Value::Error(why) => {
-                    return Err(self.link.refused(&copy_of(&key), &why));
+                    return Err(self.link.refused_copy(&key, &why));
                 }
                 // The key did not exist.
                 Value::Integer(0) if change < 0 => self.foreign_counts.add(database, 1),
@@ -351,11 +349,6 @@ impl<'p, C: Connection> Lane<'p, C> {
         self.link.ask_well(removals, STEP_MAX).await?;
         Ok(answers)
     }
-}
-
-/// What a target has refused.
-fn copy_of(key: &[u8]) -> String {
-    reason!(CopyOfKey { key: shown(key) }).to_string()
 }
 
 #[cfg(test)]

@@ -102,9 +102,6 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
     /// Publishes the mark on the source and the targets, when nothing more is written to them. A
     /// server that refuses PUBLISH has no subscribers that could miss it.
     pub(in super::super) async fn mark_handover(&mut self) -> Result<(), Trouble> {
-        if !self.marks_handover {
-            return Ok(());
-        }
         let source = if self.destinations.are_of_change() { 0 } else { self.plan.source.group };
         let mark = request(&["PUBLISH", HANDOVER_CHANNEL, &source.to_string()]);
         let links = self.lanes.values_mut().map(|lane| &mut lane.link).chain([&mut self.source]);

@@ -45,7 +45,6 @@ use crate::engine::{Effect, Settings};
 use crate::ids::{Arena, BackendId, OfBackend, OfSession, SessionId};
 use crate::stats::{CommandStats, ShardMetrics, UserMetrics};
 use crate::users::{CentralUsers, Users};
-use codis_state::compatibility::Compatibility;
 use connections::claims::Claims;
 use connections::departures::Departures;
 use connections::pool::Pool;
@@ -86,8 +85,6 @@ pub(crate) struct Core {
     pub(crate) is_cut_off: bool,
     /// The slots of Redis Cluster that the cluster port answers for.
     pub(crate) node_share: Share,
-    /// Another proxy of the product cannot check short cursors.
-    pub(crate) needs_long_cursors: bool,
     pub(crate) tags: Tags,
 
     pub(crate) routes: Routes,
@@ -182,7 +179,6 @@ impl Core {
             busy_us: None,
             is_cut_off: false,
             node_share: Share::ALL,
-            needs_long_cursors: false,
             tags: Tags::default(),
             routes: Routes::new(),
             settling: Settling::new(),
@@ -213,11 +209,6 @@ impl Core {
             #[cfg(feature = "fault-injection")]
             injected: fault_injection::InjectedFault::from_environment(),
         }
-    }
-
-    /// The release whose defaults and meanings apply to the product.
-    pub(crate) fn compatibility(&self) -> Compatibility {
-        self.routes.topology.rules.compatibility
     }
 
     /// The slots of Redis Cluster whose keys a session sees in lists and notifications.

@@ -23,7 +23,7 @@ impl Pair {
             groups: vec![group(1, "a:1", false), group(2, "b:1", false)],
             slots: slots.collect(),
             placement: Arc::default(),
-            is_v1: false,
+            has_plain_fences: false,
             copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),

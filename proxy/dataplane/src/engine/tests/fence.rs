@@ -365,20 +365,23 @@ fn a_restarted_master_serves_nobody_until_its_run_id_is_stored_with_its_fence() 
 }
 
 #[test]
-fn a_plain_fence_and_a_name_without_the_process_belong_to_cluster_version_1() {
-    for (is_v1, name) in [(true, "codis-proxy:token:2\r"), (false, "codis-proxy:token:1f:2\r")] {
+fn a_plain_fence_counts_only_with_a_topology_that_the_first_release_has_persisted() {
+    for has_plain_fences in [true, false] {
         let mut settings = following();
         settings.bearer = "token:1f".into();
         let mut rig = Rig::new(settings);
-        let topology =
-            Topology { epoch: 2, is_v1, ..Topology::clone(&rig.engine.core.routes.topology) };
+        let topology = Topology {
+            epoch: 2,
+            has_plain_fences,
+            ..Topology::clone(&rig.engine.core.routes.topology)
+        };
         rig.engine.on_topology(&Arc::new(topology));
         rig.serve();
         let backend = rig.reopen();
         let greeting = String::from_utf8(rig.sent(backend)).expect("text");
-        assert!(greeting.contains(name), "{greeting}");
+        assert!(greeting.contains("codis-proxy:token:1f:2\r"), "{greeting}");
         rig.engine.on_backend_bytes(backend, b"+OK\r\n+OK\r\n+OK\r\n*0\r\n$1\r\n9\r\n");
-        assert_eq!(rig.is_ready(backend), !is_v1, "the fence is ahead of the topology");
+        assert_eq!(rig.is_ready(backend), !has_plain_fences, "the fence is ahead of the topology");
     }
 }
 

@@ -212,7 +212,7 @@ fn without_a_limit_on_its_lag_a_replica_must_still_have_data_of_its_master() {
 #[test]
 fn a_read_that_a_replica_leaves_unanswered_goes_to_another_server() {
     let mut settings = settings();
-    settings.ping_timeout_us = Some(1_000_000);
+    settings.ping_timeout_us = 1_000_000;
     let mut rig = Rig::new(settings);
     rig.install("a:1", &["b:1"]);
     rig.ask(GET);
@@ -242,7 +242,7 @@ fn a_read_that_a_replica_leaves_unanswered_goes_to_another_server() {
 
 fn impatient() -> Rig {
     let mut settings = settings();
-    settings.ping_timeout_us = Some(1_000_000);
+    settings.ping_timeout_us = 1_000_000;
     settings.recv_timeout_us = 30_000_000;
     Rig::new(settings)
 }

@@ -21,7 +21,7 @@ pub(super) fn groups(epoch: u64, masters: &[&str], slots: &[(&str, SlotState)]) 
         groups: masters.iter().enumerate().map(group).collect(),
         slots: vec![first; SLOT_COUNT],
         placement: Arc::default(),
-        is_v1: false,
+        has_plain_fences: false,
         copies: Default::default(),
         users: Default::default(),
         rules: Default::default(),

@@ -13,15 +13,6 @@ pub(super) fn patient() -> Rig {
     Rig::new(Settings { recv_timeout_us, send_timeout_us, silent_us, late_us, ..settings() })
 }
 
-/// The same in a product of release 0.4.
-fn of_release_0_4() -> Rig {
-    let (mut rig, mut topology) = (patient(), Topology::clone(&one_group(2, "a:1", &[])));
-    topology.rules.compatibility = codis_state::compatibility::Compatibility::of_version(4);
-    rig.engine.on_topology(&Arc::new(topology));
-    rig.serve();
-    rig
-}
-
 impl Rig {
     /// Continues as a new client. Returns the previous one.
     pub(super) fn next_client(&mut self) -> SessionId {
@@ -195,36 +186,5 @@ fn reads_leave_a_silent_replica_if_they_can_and_wait_for_it_otherwise() {
             assert_eq!(rig.replies(), "$1\r\n2\r\n$1\r\n3\r\n");
         }
         rig.turn();
-    }
-}
-
-#[test]
-fn in_a_product_of_release_0_4_only_the_slowest_commands_outlast_a_second_of_silence() {
-    for (requests, seconds, fails) in [
-        (&["SET k v"][..], 2, true),
-        (&["DEL k"], 2, true),
-        (&["SORT k"], 20, false),
-        (&["MULTI", "SUNION k", "DEL k", "EXEC"], 20, false),
-        (&["EVAL x 1 k"], 4, false),
-    ] {
-        let mut rig = of_release_0_4();
-        rig.runs(requests);
-        rig.to(seconds * 1_000_000);
-        assert_eq!(rig.replies().contains("backend_ping_timeout"), fails, "{requests:?}");
-    }
-}
-
-#[test]
-fn in_a_product_of_release_0_4_a_slow_server_gets_every_request_at_once() {
-    for (mut rig, is_sent) in [(of_release_0_4(), true), (patient(), false)] {
-        let shared = rig.backend("a:1", 0);
-        rig.to(1_000_000);
-        let search = "*3 $4 LPOS $1 k $1 x ";
-        rig.ask(search);
-        rig.sent(shared);
-        rig.to(1_400_000);
-        rig.says(shared, "$-1\r\n");
-        rig.ask(&search.repeat(8));
-        assert_eq!(rig.words(shared).contains(&search.repeat(8)), is_sent);
     }
 }

@@ -2,7 +2,6 @@
 
 use codis_problems::{Problem, Severity, problem};
 use codis_proto::meta::v1 as pb;
-use codis_state::compatibility::Compatibility;
 use codis_state::losses::is_certain;
 use pb::data_loss::{Cause, Extent};
 
@@ -32,12 +31,11 @@ pub(in crate::server) fn losses(all: &[pb::DataLoss], data: &pb::State) -> Vec<P
 /// is expected to do that, it does while the old master may have the writes, and a total one for an
 /// hour at least.
 fn is_risk(loss: &pb::DataLoss, data: &pb::State, has_old_master: bool) -> bool {
-    if !loss.expires && Compatibility::of(data).warns_of_losses_until_acknowledged() {
+    if !loss.expires {
         return is_certain(loss) || has_old_master && loss.extent() == Extent::Seconds;
     }
     match loss.extent() {
-        // A loss without an id is not stored, and the leader forgets it after an hour.
-        Extent::All => has_old_master || loss.id == 0 || data.hours <= loss.hour + 1,
+        Extent::All => has_old_master || data.hours <= loss.hour + 1,
         Extent::Seconds | Extent::LastSecond | Extent::SkippedCommands => has_old_master,
         Extent::Unknown | Extent::WritesOfProxy => false,
     }

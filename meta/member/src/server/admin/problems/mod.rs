@@ -6,25 +6,23 @@ mod doubts;
 mod losses;
 mod outage;
 mod overload;
-mod parts;
 mod reach;
 mod syncs;
 
 use std::collections::{BTreeMap, HashSet};
 
 use codis_conventions::shell::word;
-use codis_problems::{Code, Effect, Problem, Severity, problem, role};
+use codis_problems::{Code, Effect, Problem, Reason, Severity, problem, role};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{is_serving, remarks};
-use codis_state::compatibility::Compatibility;
-use codis_state::{State, UndoneMove, actions, identity, ranges, version};
+use codis_state::migration::UndoneMove;
+use codis_state::{State, actions, identity, ranges, reasons};
 use pb::Presence;
 
 use crate::clock::time_text;
 pub(super) use doubts::doubts;
 pub(super) use losses::losses;
-pub(super) use parts::with_parts;
 pub(super) use reach::{unreached_admin_ports, unresolved};
 pub(super) use syncs::Syncs;
 
@@ -37,7 +35,7 @@ const SERVERS_MAX: usize = 20;
 
 /// The leader's problems that add nothing to a problem that [`diagnose`] has found with the same
 /// server.
-const REDUNDANT: [Code; 11] = [
+const REDUNDANT: [Code; 10] = [
     Code::ServerBusy,
     Code::ServerAtMaxclients,
     Code::MasterRefusesPassword,
@@ -47,7 +45,6 @@ const REDUNDANT: [Code; 11] = [
     Code::MasterDemoted,
     Code::MasterNotAdmitted,
     Code::FenceNotRenewed,
-    Code::ReplicaFollowsNobody,
     Code::ReplicaUnprotected,
 ];
 
@@ -69,15 +66,6 @@ const OF_RESTARTS: [Code; 5] = [
     Code::FileOutdated,
     Code::ProtectionSaved,
     Code::ReplicaUnprotected,
-];
-
-/// The problems that release 0.5 has added for a product that works, besides the risks of a setup.
-const NEW_RISKS: [Code; 5] = [
-    Code::RequestsRefused,
-    Code::ScriptUnchecked,
-    Code::NamesUnresolved,
-    Code::NamesUnresolvedAtProxies,
-    Code::ProtectionSaved,
 ];
 
 /// All problems of a status, the most severe first. `found` are those that are known already, and
@@ -140,10 +128,6 @@ pub(super) fn of(
     proxies(status, &mut found);
     found.extend(status.proxies.iter().flat_map(|all| &all.proxies).filter_map(unloaded_file));
     found.extend(status.upgrade.as_ref().and_then(upgrade));
-    if !Compatibility::of_status(status).warns_of_risks() {
-        let new = found.iter_mut().filter(|problem| is_new_risk(status, problem));
-        new.for_each(|problem| problem.set_severity(Severity::Note));
-    }
     // The sort is stable: within one severity, the order above remains.
     found.sort_by_key(Problem::severity);
     found
@@ -157,13 +141,6 @@ fn excuse<'a>(status: &api::Status, problems: impl Iterator<Item = &'a mut Probl
             problem.set_severity(Severity::Note);
         }
     }
-}
-
-fn is_new_risk(status: &api::Status, problem: &Problem) -> bool {
-    let is_of_setup = status.risks.as_ref().is_some_and(|risks| risks.open.contains(problem));
-    // After a restore, nobody knows whether the product works.
-    is_of_setup && !Code::MastersUnconfirmed.is_of(problem)
-        || NEW_RISKS.iter().any(|code| code.is_of(problem))
 }
 
 /// The masters that refuse new connections of proxies which still reach others.
@@ -191,8 +168,8 @@ fn refused_connections(status: &api::Status) -> Vec<Problem> {
 pub(super) fn of_state(state: &State) -> Vec<Problem> {
     let data = state.data();
     let change = data.placement.as_ref().and_then(|placement| placement.change.as_ref());
-    let failed = change.filter(|change| !change.failure.is_empty());
-    let rules = failed.map(|change| problem!(PlacementPending { reason: change.failure }));
+    let failure = change.and_then(|change| change.failure_code.as_ref());
+    let rules = failure.map(|reason| problem!(PlacementPending { reason }));
     let twins = identity::twins(data).into_iter().map(|twins| twins.problem());
     // The moves that release 0.2 has forgotten, until the slots are on their targets again.
     let is_open = |undone: &&UndoneMove| data.slots[undone.slot as usize].group != undone.moved_to;
@@ -275,17 +252,18 @@ fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<
     }
     // It may have answered, and be unable to follow.
     if let (Some(deposed), Some(wanted)) = (&it.deposed, wanted)
-        && it.sync_failure.is_empty()
+        && it.sync_failure_code.is_none()
         && it.sync.is_none()
     {
-        let (master, time, reason) = (&wanted.addr, time_text(deposed.unix_ms), &deposed.reason);
+        let (master, time, reason) =
+            (&wanted.addr, time_text(deposed.unix_ms), &deposed.reason_code);
         return Some(problem!(ReplicaDeposed { server, group, master, time, reason }));
     }
     let Some(facts) = &it.facts else {
         return Some(problem!(ServerUnchecked { role, server, group }));
     };
     if !facts.error.is_empty() {
-        let silent = || problem!(ServerSilent { role, server, group, reason: facts.error });
+        let silent = || problem!(ServerSilent { role, server, group, reason: facts.error_code });
         return Some(facts.problem.clone().unwrap_or_else(silent));
     }
     let (follows, is_master) = (&facts.master_addr, facts.role == "master");
@@ -293,12 +271,12 @@ fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<
         let is_replica = || Some(problem!(MasterIsReplica { server, group, follows }));
         return if is_master { facts.problem.clone() } else { is_replica() };
     };
-    let (master, reason, quoted) = (&wanted.addr, &it.sync_failure, word(server));
+    let (master, reason, quoted) = (&wanted.addr, &it.sync_failure_code, word(server));
     // Unless the master serves, this server may have the only copy of the data: advise no sync.
     let serves = wanted.facts.as_ref().filter(|facts| facts.error.is_empty()).map(is_serving);
     let strays = !follows.eq_ignore_ascii_case(master);
     Some(match serves {
-        _ if is_master && !reason.is_empty() => {
+        _ if is_master && reason.is_some() => {
             problem!(ReplicaIsMasterAndUnsynced { server, group, master, reason })
         }
         _ if it.deposed.as_ref().is_some_and(|deposed| deposed.kept) => {
@@ -318,7 +296,7 @@ fn server(group: u32, it: &api::Server, wanted: Option<&api::Server>) -> Option<
             let details = Vec::from_iter(polled.filter(|it| Code::SyncRepeats.is_of(it)).cloned());
             Problem { details, ..problem!(ReplicaDisconnected { server, group }) }
         }
-        _ if !reason.is_empty() => problem!(ReplicaUnsynced { server, group, reason }),
+        _ if reason.is_some() => problem!(ReplicaUnsynced { server, group, reason }),
         _ if it.incomplete => problem!(ReplicaIncomplete { server, group, quoted }),
         _ => facts.problem.clone()?,
     })
@@ -335,13 +313,13 @@ fn group(it: &api::Group, found: &mut Vec<Problem>) {
     if let Some(promotion) = &it.promotion {
         found.push(problem!(PromotionRunning { group, successor: promotion.target }));
     }
-    if !it.promotion_failure.is_empty() {
+    if it.promotion_failure_code.is_some() {
         let time = match it.promotion_failure_unix_ms {
-            // Cluster version 1 does not record it.
+            // Release 0.1 has not recorded it.
             0 => "an unknown time".to_owned(),
             unix_ms => time_text(unix_ms),
         };
-        found.push(problem!(PromotionFailed { group, time, reason: it.promotion_failure }));
+        found.push(problem!(PromotionFailed { group, time, reason: it.promotion_failure_code }));
     }
 }
 
@@ -356,18 +334,19 @@ fn slots(status: &api::Status, found: &mut Vec<Problem>) {
             None => found.push(problem),
         }
     }
-    let given_up = slots.clone().filter(|(_, slot)| !slot.given_up.is_empty());
+    let given_up = slots.clone().filter(|(_, slot)| slot.given_up_code.is_some());
     if let Some((first, slot)) = given_up.clone().next() {
-        let (count, reason) = (given_up.count(), &slot.given_up);
+        let (count, reason) = (given_up.count(), &slot.given_up_code);
         found.push(problem!(MovesAbandoned { count, first, reason }));
     }
     let of_moves = status.moves.as_ref().map_or(&[][..], |moves| &moves.problems);
     // A full target has a problem of its own. The state has a shortened copy of its reason.
     let full = of_moves.iter().filter(|problem| Code::TargetFull.is_of(problem));
-    let reasons = full.filter_map(|problem| problem.arguments.get("reason"));
-    let reasons: Vec<String> = reasons.map(|reason| codis_state::reason(reason)).collect();
-    let failures = slots.filter_map(|(id, slot)| Some((id, &slot.action.as_ref()?.failure)));
-    let failed = failures.clone().filter(|(_, why)| !why.is_empty() && !reasons.contains(why));
+    let of_full = full.filter_map(|problem| problem.reasons.get("reason"));
+    let of_full: Vec<Reason> = of_full.map(|reason| reason.clone().into()).collect();
+    let failures = slots.filter_map(|(id, slot)| Some((id, &slot.action.as_ref()?.failure_code)));
+    let is_other = |why| of_full.iter().all(|full| !reasons::is_stored(why, Some(full)));
+    let failed = failures.clone().filter(|(_, why)| why.is_some() && is_other(why.as_ref()));
     if let Some((first, reason)) = failed.clone().next() {
         found.push(problem!(MovesFailed { count: failed.count(), first, reason }));
     }
@@ -379,16 +358,12 @@ fn slots(status: &api::Status, found: &mut Vec<Problem>) {
     }
 }
 
-/// The slots that proxies of this release cannot serve, because their keys are on two groups.
+/// The slots that proxies cannot serve, because their keys are on two groups.
 fn migrating(status: &api::Status) -> Option<Problem> {
     let slots = (0..).zip(&status.slots.as_ref()?.slots);
     let slots = slots.filter(|(_, slot)| actions::migrating_since(slot).is_some());
-    let (slots, older) =
-        (ranges(slots.map(|(number, _)| number)), &status.upgrade.as_ref()?.proxies);
-    let mut proxies = status.proxies.as_ref()?.proxies.iter().filter_map(|one| one.model.as_ref());
-    let is_new =
-        |proxy: &pb::Proxy| proxy.presence() == Presence::Online && !older.contains(&proxy.token);
-    (!slots.is_empty() && proxies.any(is_new)).then(|| problem!(UpgradeAwaitsMove { slots }))
+    let slots = ranges(slots.map(|(number, _)| number));
+    (!slots.is_empty()).then(|| problem!(UpgradeAwaitsMove { slots }))
 }
 
 /// What is left of an upgrade.
@@ -402,15 +377,16 @@ fn upgrade(upgrade: &api::Upgrade) -> Option<Problem> {
     let older = [listed("member", &members), listed("proxy", &upgrade.proxies)];
     let older = older.into_iter().flatten().collect::<Vec<_>>().join("; ");
     let (version, wanted) = (upgrade.cluster_version, upgrade.version_max);
-    (!older.is_empty()).then(|| match version {
-        version::V1 => problem!(UpgradeBlocksOperations { version, wanted, older }),
-        _ => problem!(UpgradeUnfinished { version, wanted, older }),
-    })
+    if !older.is_empty() {
+        return Some(problem!(UpgradeUnfinished { version, wanted, older }));
+    }
+    let groups = ranges(upgrade.groups.iter().copied());
+    (!groups.is_empty()).then(|| problem!(UpgradeAwaitsReplicas { groups }))
 }
 
 fn member(it: &api::Member) -> Option<Problem> {
     if !it.fault.is_empty() {
-        Some(problem!(MemberFaulty { member: it.id, reason: it.fault }))
+        Some(problem!(MemberFaulty { member: it.id, reason: Reason::quote(&it.fault) }))
     } else if !it.active {
         Some(problem!(MemberSilent { member: it.id, address: it.addr }))
     } else {

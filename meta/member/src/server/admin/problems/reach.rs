@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::Stats;
 
@@ -48,8 +48,10 @@ pub(in crate::server::admin) fn unresolved(
     };
     let proxies = some_of(&proxies);
     let at_proxies = |(names, reason): (String, String)| {
-        problem!(NamesUnresolvedAtProxies { names, proxies, reason })
+        problem!(NamesUnresolvedAtProxies { names, proxies, reason: Reason::quote(reason) })
     };
-    let at_leader = |(names, reason): (String, String)| problem!(NamesUnresolved { names, reason });
+    let at_leader = |(names, reason): (String, String)| {
+        problem!(NamesUnresolved { names, reason: Reason::quote(reason) })
+    };
     shown(of_leader).map(at_leader).into_iter().chain(shown(of_proxies).map(at_proxies))
 }

@@ -3,14 +3,11 @@
 use codis_problems::{Code, Problem, problem};
 use codis_proto::admin::v1 as api;
 use codis_reconcile::is_misdirected;
-use codis_state::version::V1;
 
 use super::server_of;
 
 /// What shows whether the leader syncs a server by itself.
 pub(in crate::server::admin) struct Syncs<'a> {
-    /// The cluster version. Under version 1, only operators sync.
-    pub(in crate::server::admin) version: u32,
     /// The leader's problems. They name the servers whose sync it has declined.
     pub(in crate::server::admin) troubles: &'a [Problem],
     /// All servers follow the leader, whose problems say if one does not.
@@ -28,7 +25,7 @@ impl Syncs<'_> {
         let (server, group, master) = (&it.addr, of.gid, &of.servers[0].addr);
         let declines = |one: &Problem| Code::ReplicaIsMaster.is_of(one) && server_of(one) == server;
         let is_queued = it.sync.is_some() || of.promotion.is_some();
-        let may_sync = self.version != V1 && !self.troubles.iter().any(declines);
+        let may_sync = !self.troubles.iter().any(declines);
         if Code::ReplicaIsMaster.is_of(&found) && (is_queued || may_sync) {
             return problem!(ReplicaAwaitsSync { server, group, master });
         }

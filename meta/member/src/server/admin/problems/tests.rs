@@ -4,13 +4,13 @@ use super::*;
 
 /// The problems of a status whose servers have not been diagnosed yet.
 fn of(mut status: api::Status, found: Vec<Problem>, troubles: Vec<Problem>) -> Vec<Problem> {
-    let syncs = Syncs { version: codis_state::VERSION, troubles: &troubles, is_standby: false };
+    let syncs = Syncs { troubles: &troubles, is_standby: false };
     status.groups.iter_mut().flat_map(|all| &mut all.groups).for_each(|it| diagnose(it, &syncs));
     super::of(&status, found, troubles)
 }
 
 fn silent(role: &str, server: &str) -> Problem {
-    problem!(ServerSilent { role, server, group: 1, reason: "refused" })
+    problem!(ServerSilent { role, server, group: 1, reason: Reason::quote("refused") })
 }
 
 fn sound() -> api::Status {
@@ -56,9 +56,9 @@ fn each_problem_is_a_warning_and_outages_come_first() {
     }
     if let Some(slots) = &mut status.slots {
         slots.slots[5].group = 0;
-        let failure = "no room".to_owned();
-        slots.slots[6].action = Some(pb::SlotAction { failure, ..Default::default() });
-        slots.slots[7].given_up = "the target is gone".into();
+        let failure_code = Some(Reason::quote("no room").into());
+        slots.slots[6].action = Some(pb::SlotAction { failure_code, ..Default::default() });
+        slots.slots[7].given_up_code = Some(Reason::quote("the target is gone").into());
     }
     status.moves = Some(api::Moves { paused: true, ..Default::default() });
     if let Some(proxies) = &mut status.proxies {
@@ -69,15 +69,18 @@ fn each_problem_is_a_warning_and_outages_come_first() {
     }
     if let Some(groups) = &mut status.groups {
         groups.groups[0].servers[0].facts = None;
-        groups.groups[0].promotion_failure = "it was slow".into();
+        groups.groups[0].promotion_failure_code = Some(Reason::quote("it was slow").into());
         groups.groups[0].promotion_failure_unix_ms = 1000;
         groups.groups[0].write_acks = 1;
     }
     let found = vec![
-        problem!(PlacementPending { reason: "b:2 has no room" }),
+        problem!(PlacementPending { reason: Reason::quote("b:2 has no room") }),
         problem!(ServerTwice { server: "a:1", group: 1, other: "b:2", other_group: 2 }),
     ];
-    let fence = problem!(ProxiesNotFenced { proxies: "f", reason: "the fence cannot be written" });
+    let fence = problem!(ProxiesNotFenced {
+        proxies: "f",
+        reason: Reason::quote("the fence cannot be written")
+    });
     let problems = of(status, found, vec![fence, silent("master", "a:1")]);
     let severe = problems.iter().filter(|problem| problem.severity() < Severity::Note).count();
     let warnings = texts(&problems);
@@ -113,7 +116,12 @@ fn a_silent_server_is_reported_once_and_is_an_outage_only_as_a_master() {
     if let Some(groups) = &mut status.groups {
         groups.groups[0].servers = vec![server("master", "a:1"), server("replica", "b:1")];
     }
-    let down = problem!(MasterDown { server: "a:1", group: 1, reason: "no", obstacle: "b:1 too" });
+    let down = problem!(MasterDown {
+        server: "a:1",
+        group: 1,
+        reason: Reason::quote("no"),
+        obstacle: Reason::quote("b:1 too")
+    });
     let old = problem!(MasterCutOffFromProxies { server: "a:1", group: 1, count: 1, total: 2 });
     let troubles = vec![down, old, silent("master", "a:1"), silent("replica", "b:1")];
     let found = of(status, Vec::new(), troubles);
@@ -130,42 +138,18 @@ fn a_silent_server_is_reported_once_and_is_an_outage_only_as_a_master() {
 }
 
 #[test]
-fn scripts_find_the_causes_of_a_problem_and_the_general_code_of_a_special_one() {
-    let outage = |problem| Problem { severity: Severity::Outage.into(), ..problem };
-    let causes = vec![outage(silent("master", "a:1")), silent("replica", "b:1")];
-    let listed = with_parts(vec![
-        Problem { causes, ..problem!(BothServersDown { group: 1 }) },
-        outage(problem!(ServerBusy { role: "master", server: "c:1", group: 2 })),
-        problem!(ReplicaAwaitsSync { server: "d:1", group: 2, master: "c:1" }),
-        problem!(MovesPaused { count: 1 }),
-    ]);
-    let found = listed.iter().map(|it| (&*it.code, server_of(it), it.severity(), &*it.part_of));
-    let expected = [
-        ("BothServersDown", "", Severity::Outage, ""),
-        ("ServerBusy", "c:1", Severity::Outage, ""),
-        ("ServerSilent", "a:1", Severity::Outage, "BothServersDown"),
-        ("ServerRefuses", "c:1", Severity::Outage, "ServerBusy"),
-        ("ReplicaAwaitsSync", "d:1", Severity::Risk, ""),
-        ("ServerSilent", "b:1", Severity::Risk, "BothServersDown"),
-        ("ReplicaIsMaster", "d:1", Severity::Risk, "ReplicaAwaitsSync"),
-        ("MovesPaused", "", Severity::Note, ""),
-    ];
-    assert_eq!(found.collect::<Vec<_>>(), expected);
-    assert_eq!(listed[0].causes.len(), 2);
-    let advises_sync = |it: &Problem| it.remedy() == Remedy::SyncServer || it.text.contains('`');
-    assert!(!listed.iter().any(|it| server_of(it) == "d:1" && advises_sync(it)));
-}
-
-#[test]
 fn a_full_target_has_one_warning_during_an_attempt_and_between_two() {
-    let full = problem!(TargetFull { group: 1, target: 2, reason: "b:1 has no room" });
-    for failure in ["", "b:1 has no room"].map(str::to_owned) {
+    let reason = codis_problems::reason!(Timeout { time: "1s" });
+    let full = problem!(TargetFull { group: 1, target: 2, reason });
+    // During an upgrade, the state has only the text.
+    for failure in [None, Some(reason.clone()), Some(Reason::quote(reason))] {
+        let failure_code = failure.map(Into::into);
         let mut status = sound();
         status.moves = Some(api::Moves { problems: vec![full.clone()], ..Default::default() });
         if let Some(slots) = &mut status.slots {
-            slots.slots[6].action = Some(pb::SlotAction { failure, ..Default::default() });
+            slots.slots[6].action = Some(pb::SlotAction { failure_code, ..Default::default() });
         }
-        let expected = "the move from group 1 to group 2 is retried: b:1 has no room";
+        let expected = "the move from group 1 to group 2 is retried: no answer within 1s";
         assert_eq!(texts(&of(status, Vec::new(), Vec::new())), [expected]);
     }
 }
@@ -213,7 +197,8 @@ fn a_healthy_server_causes_no_warning() {
 
 #[test]
 fn a_lost_link_is_explained_by_a_sync_that_repeats() {
-    let repeats = problem!(SyncRepeats { server: "b:2", group: 1, count: 3, reason: "why" });
+    let repeats =
+        problem!(SyncRepeats { server: "b:2", group: 1, count: 3, reason: Reason::quote("why") });
     let problem = Some(repeats.clone());
     let replica = server(Some(api::ServerFacts { problem, ..facts("slave", "a:1", false) }));
     let master = api::Server { addr: "a:1".to_owned(), ..server(None) };
@@ -224,13 +209,14 @@ fn a_lost_link_is_explained_by_a_sync_that_repeats() {
 
 #[test]
 fn every_problem_of_a_server_is_reported() {
-    let silent = api::ServerFacts { error: "refused".to_owned(), ..facts("slave", "a:1", true) };
+    let (error, error_code) = ("refused".to_owned(), Some(Reason::quote("refused").into()));
+    let silent = api::ServerFacts { error, error_code, ..facts("slave", "a:1", true) };
     let mut unsynced = server(Some(facts("slave", "a:1", true)));
-    unsynced.sync_failure = "no room".to_owned();
+    unsynced.sync_failure_code = Some(Reason::quote("no room").into());
     let mut replaced = server(Some(facts("master", "", false)));
     replaced.deposed = Some(pb::Deposed::default());
     let mut too_old = replaced.clone();
-    too_old.sync_failure = "too old".to_owned();
+    too_old.sync_failure_code = Some(Reason::quote("too old").into());
     for (server, master, words) in [
         (server(None), None, "not been checked"),
         (replaced, Some("a:1"), "will become a replica of a:1"),
@@ -328,15 +314,11 @@ fn a_certain_loss_is_a_risk_and_that_of_a_cache_only_until_the_old_master_follow
         let loss =
             pb::DataLoss { id: 1, extent: extent.into(), lag_ms, keys, ..Default::default() };
         let cache = pb::DataLoss { expires: true, ..loss.clone() };
-        let after = |hours, version, (loss, has_old_master)| {
-            losses::of(loss, &pb::State { hours, version, ..Default::default() }, has_old_master)
+        let after = |hours, (loss, has_old_master)| {
+            losses::of(loss, &pb::State { hours, ..Default::default() }, has_old_master)
         };
-        let all = [(&loss, false), (&cache, true), (&cache, false)].map(|case| after(2, 5, case));
-        let of_0_4 = [true, false].map(|old| after(2, 4, (&loss, old)).severity());
-        assert_eq!(of_0_4, severities[1..], "a script for 0.4 acknowledges nothing");
-        for recent in [after(1, 4, (&loss, false)), after(1, 5, (&cache, false))] {
-            assert_eq!(recent.severity() == Risk, extent == Extent::All, "{words}");
-        }
+        let all = [(&loss, false), (&cache, true), (&cache, false)].map(|case| after(2, case));
+        assert_eq!(after(1, (&cache, false)).severity() == Risk, extent == Extent::All, "{words}");
         assert!(all[0].text.contains(words), "{all:?}");
         assert_eq!(all.map(|problem| problem.severity()), severities, "{words}");
     }
@@ -363,10 +345,7 @@ fn a_server_has_no_advice_of_its_own_to_run_a_sync_that_the_leader_does() {
     let remedy = |facts, sync| {
         let mut group = sound().groups.expect("it has one").groups.remove(0);
         group.servers.push(api::Server { addr: "b:1".into(), sync, ..server(Some(facts)) });
-        diagnose(
-            &mut group,
-            &Syncs { version: codis_state::VERSION, troubles: &[], is_standby: false },
-        );
+        diagnose(&mut group, &Syncs { troubles: &[], is_standby: false });
         group.servers.pop().and_then(|it| it.problem).expect("it has a problem").remedy()
     };
     let queued = Some(pb::Sync::default());
@@ -383,14 +362,19 @@ fn a_restarted_master_gets_commands_only_if_it_does_not_resume_by_itself() {
     let down = api::Server { addr: "b:1".into(), ..server(Some(down)) };
     status.groups.iter_mut().for_each(|all| all.groups[0].servers.push(down.clone()));
     let shown = |trouble| {
-        let details = vec![problem!(CandidateUnknown { server: "b:1", group: 1, reason: "no" })];
+        let details = vec![problem!(CandidateUnknown {
+            server: "b:1",
+            group: 1,
+            reason: Reason::quote("no")
+        })];
         let found = of(status.clone(), Vec::new(), vec![Problem { details, ..trouble }]);
         assert_eq!(found.len(), 1, "{found:?}");
         texts(found.iter().chain(&found[0].details)).join("\n")
     };
     let resumes = shown(problem!(RestartedMasterResumes { server: "a:1", group: 1, seconds: 9 }));
     assert!(resumes.contains("or in 9 s") && !resumes.contains("codis-admin"), "{resumes}");
-    let waits = shown(problem!(MasterAwaitsReplica { server: "a:1", group: 1, reason: "" }));
+    let waits =
+        shown(problem!(MasterAwaitsReplica { server: "a:1", group: 1, reason: Reason::quote("") }));
     assert!(waits.ends_with("`codis-admin group del --gid 1 --addr b:1 --confirm`"), "{waits}");
     assert!(waits.contains("its offset is unknown") && !waits.contains("promote"), "{waits}");
 }

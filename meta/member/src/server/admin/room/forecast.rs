@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use api::memory_plan::{Fill, Transfer};
 use codis_conventions::text::bytes;
-use codis_problems::{Code, Notes as _, Problem, problem};
+use codis_problems::{Code, Notes as _, Problem, Reason, problem};
 use codis_proto::admin::v1 as api;
 use codis_reconcile::moves::{Evicts, Memory};
 
@@ -95,7 +95,7 @@ impl Moves {
     fn is_ample(&self, answers: &Answers, target: &Target, memory: &Memory) -> bool {
         let used = |source: &u32| self.of_master(answers, *source).ok()?.used_bytes;
         let needed: Option<u64> = target.coming.keys().map(used).sum();
-        needed.zip(room_of(memory, self.is_strict)).is_some_and(|(needed, room)| needed <= room)
+        needed.zip(room_of(memory)).is_some_and(|(needed, room)| needed <= room)
     }
 
     /// The groups for which no verdict foresees an eviction. A full cache evicts keys anyway.
@@ -112,7 +112,7 @@ impl Moves {
                 |it: Memory| it.can_evict() && it.without_eviction().room_bytes() == Some(0);
             verdicts.iter().any(warns) || self.of_master(answers, group).is_ok_and(is_full)
         };
-        self.holders.keys().copied().filter(|id| self.is_strict && !is_foreseen(*id)).collect()
+        self.holders.keys().copied().filter(|id| !is_foreseen(*id)).collect()
     }
 
     /// Whether no size of the keys could lead to [`Capacity::NoRoom`], or change a consent.
@@ -120,8 +120,7 @@ impl Moves {
         self.targets.iter().all(|(id, target)| {
             let all =
                 self.holders(*id).iter().filter_map(|it| self.of_holder(answers, *id, it).ok());
-            all.into_iter()
-                .all(|it| it.can_evict() && !self.is_strict || self.is_ample(answers, target, &it))
+            all.into_iter().all(|it| self.is_ample(answers, target, &it))
         })
     }
 
@@ -155,16 +154,16 @@ impl Moves {
                 memory.max_bytes.is_none() && self.is_ample(answers, target, memory)
             });
             let judged = need.clone().and_then(|(needed, expiring)| {
-                verdict((group, server), &memory?, (needed, expiring), self.is_strict)
+                verdict((group, server), &memory?, (needed, expiring))
             });
-            let unknown =
-                |reason: String| Capacity::Warning(problem!(RoomUnknown { group, server, reason }));
-            (!is_irrelevant).then(|| match judged.unwrap_or_else(unknown) {
-                Capacity::NoRoom(problem) if at > 0 && !self.must_fit_replicas => {
-                    Capacity::Warning(problem)
-                }
-                verdict => verdict,
-            })
+            let unknown = |reason: String| {
+                Capacity::Warning(problem!(RoomUnknown {
+                    group,
+                    server,
+                    reason: Reason::quote(reason)
+                }))
+            };
+            (!is_irrelevant).then(|| judged.unwrap_or_else(unknown))
         });
         verdicts.min_by_key(|verdict| match verdict {
             Capacity::NoRoom(_) => 0,
@@ -246,19 +245,18 @@ fn overfilled_machines<'a>(
     })
 }
 
-/// The room of a server. A strict move stops before a cache is full, unless evictions are foreseen.
-fn room_of(memory: &Memory, is_strict: bool) -> Option<u64> {
-    if is_strict { memory.without_eviction().room_bytes() } else { memory.room_bytes() }
+/// The room of a server. A move stops before a cache is full, unless evictions are foreseen.
+fn room_of(memory: &Memory) -> Option<u64> {
+    memory.without_eviction().room_bytes()
 }
 
 fn verdict(
     (group, server): (u32, &str),
     memory: &Memory,
     (needed, expiring): (u64, bool),
-    is_strict: bool,
 ) -> Result<Capacity, String> {
     let memory = Memory { has_expiring: memory.has_expiring || expiring, ..*memory };
-    let room = room_of(&memory, is_strict).ok_or("it does not report its memory in INFO")?;
+    let room = room_of(&memory).ok_or("it does not report its memory in INFO")?;
     let (fits, needed, room) = (needed <= room, bytes(needed), bytes(room));
     Ok(if fits {
         Capacity::Fits(problem!(RoomEnough { group, server, needed, room }))
@@ -281,13 +279,9 @@ mod tests {
     fn what_fits_is_what_the_copy_lets_a_cache_take() {
         let (max_bytes, used_bytes) = (Some(1000), Some(250));
         let memory = Memory { max_bytes, used_bytes, evicts: Evicts::Any, ..Memory::default() };
-        let fits = |needed, is_strict| {
-            matches!(
-                verdict((2, "b:1"), &memory, (needed, false), is_strict),
-                Ok(Capacity::Fits(_))
-            )
-        };
-        assert_eq!((fits(500, true), fits(501, true), fits(750, false)), (true, false, true));
+        let fits =
+            |needed| matches!(verdict((2, "b:1"), &memory, (needed, false)), Ok(Capacity::Fits(_)));
+        assert_eq!((fits(500), fits(501)), (true, false));
     }
 
     #[test]
@@ -295,7 +289,7 @@ mod tests {
         let of = |evicts, needed, expiring| {
             let (max_bytes, used_bytes) = (Some(1000), Some(250));
             let memory = Memory { max_bytes, used_bytes, evicts, ..Memory::default() };
-            verdict((2, "b:1"), &memory, (needed, expiring), false).expect("its memory is known")
+            verdict((2, "b:1"), &memory, (needed, expiring)).expect("its memory is known")
         };
         let fits = "group 2 (b:1) gets about 500 B, and has room for 500 B";
         assert!(matches!(of(Evicts::Nothing, 500, true), Capacity::Fits(it) if it.text == fits));
@@ -304,7 +298,7 @@ mod tests {
         assert!(matches!(of(Evicts::Expiring, 800, true), Capacity::Warning(_)));
         assert!(matches!(of(Evicts::Any, 800, false), Capacity::Warning(_)));
         assert!(
-            verdict((2, "b:1"), &Memory::default(), (0, false), false).is_err(),
+            verdict((2, "b:1"), &Memory::default(), (0, false)).is_err(),
             "unknown is not enough"
         );
     }

@@ -10,7 +10,6 @@ use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::moves::Memory;
 use codis_reconcile::{Machines, Observation, SlotWeight, can_restore};
-use codis_state::compatibility::Compatibility;
 use codis_state::placement_rules::groups_with_slots;
 use codis_state::spares::members;
 use futures_util::{StreamExt as _, stream};
@@ -53,10 +52,6 @@ pub(in crate::server) struct Moves {
     empty: BTreeSet<u32>,
     /// The placement rules that give keys their slots, if they are new.
     rules: Option<Vec<pb::PlacementRule>>,
-    /// A replica that is too small refuses the change, instead of causing a warning.
-    must_fit_replicas: bool,
-    /// See [`Compatibility::checks_moves_strictly`].
-    is_strict: bool,
 }
 
 /// What the servers have answered, or why they have not.
@@ -127,9 +122,7 @@ impl Moves {
                 (present.is_empty() && master.map(|it| &it.address) != keeper).then_some(*id),
             );
         }
-        let must_fit_replicas = Compatibility::of(before).plans_by_maxmemory();
-        let is_strict = Compatibility::of(before).checks_moves_strictly();
-        Self { targets, masters, holders, empty, rules, must_fit_replicas, is_strict }
+        Self { targets, masters, holders, empty, rules }
     }
 
     /// The keys that go to other groups if these rules take effect, with the slots on the groups
@@ -211,9 +204,7 @@ impl Moves {
     pub(super) async fn check(&self, serving: &Serving) -> Result<Vec<u32>, Box<Problem>> {
         let poll = serving.servers.polled();
         let facts = |address: &str| poll.get(address).map(|it| &it.last);
-        if self.is_strict
-            && let Some(problem) = self.lacking_type(serving, facts).await
-        {
+        if let Some(problem) = self.lacking_type(serving, facts).await {
             return Err(problem.into());
         }
         let answers = self.memories(serving).await;

@@ -12,7 +12,6 @@ use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::{AclChangeReply, AclChangeRequest};
 use codis_proto::meta::v1 as pb;
 use codis_state::users::{self, DEFAULT, rules};
-use codis_state::version::V5;
 use futures_util::{StreamExt as _, stream};
 use pb::command::Change;
 use tokio::time::{Instant, sleep};
@@ -190,7 +189,6 @@ pub(crate) async fn change_for_client(
 /// Refuses a change for what only the leader can know. A retry of an accepted change passes too.
 pub(super) async fn check(serving: &Serving, change: &pb::UsersChange) -> Result<(), Status> {
     users::check_request(change).map_err(refused::by_rule)?;
-    refuse_older_programs(serving).await?;
     let until = Instant::now() + REPORTS_WAIT;
     let (stored, proxies) = loop {
         let (stored, proxies) = read(serving).await?;
@@ -214,16 +212,6 @@ pub(super) async fn check(serving: &Serving, change: &pb::UsersChange) -> Result
         }
     }
     refuse_surprises(change, &stored, &configured(&proxies)).map_err(|why| not_fit(serving, why))
-}
-
-async fn refuse_older_programs(serving: &Serving) -> Result<(), Status> {
-    let upgrade = Arc::clone(&serving.upgrade);
-    if serving.node.read(move |state| upgrade.has_reached(state.data(), V5)).await? {
-        return Ok(());
-    }
-    let why = "users cannot be stored yet, because an older release would ignore them: finish the \
-               upgrade of all members and proxies first (`codis-admin status` lists them)";
-    Err(not_fit(serving, why))
 }
 
 /// The names in a change that the proxy's table lacks, and that a master knows.

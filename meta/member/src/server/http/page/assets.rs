@@ -245,8 +245,6 @@ mod tests {
             SCRIPTS.iter().flat_map(|(_, text)| texts(text)).collect();
         assert!(wanted.len() > 300, "they are found");
         wanted.extend(SPECS.iter().map(|setting| setting.about.to_owned()));
-        let rows = codis_state::compatibility::ROWS.iter();
-        wanted.extend(rows.flat_map(|row| [row.subject, row.old, row.new]).map(str::to_owned));
         let chinese: serde_json::Value = serde_json::from_str(&TRANSLATIONS.text).expect("JSON");
         wanted.retain(|text| !chinese["page"]["texts"][text.as_str()].is_string());
         assert!(wanted.is_empty(), "chinese.json lacks {wanted:#?}");

@@ -11,7 +11,6 @@ use codis_problems::{Notes as _, Phrase, english, phrase, problem};
 use codis_proto::admin::v1::{self as api};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Machines, Observation, Polled};
-use codis_state::compatibility::Compatibility;
 use codis_state::pairing::is_standby;
 use codis_state::settings::write_acks;
 use codis_state::spares::members;
@@ -299,10 +298,8 @@ impl<'a> Planner<'a> {
         let is_kept =
             |it: &&pb::Group| !it.servers.is_empty() && !self.goal.drained.contains(&it.id);
         let seen = |address: &str| last_seen(self.facts, self.looks, address);
-        if self.wanted.has_v5_fields && Compatibility::of(data).plans_by_maxmemory() {
-            let kept = after.groups.values().filter(is_kept);
-            self.goal.capacities = capacity::of_groups(kept, &seen, self.machines);
-        }
+        let kept = after.groups.values().filter(is_kept);
+        self.goal.capacities = capacity::of_groups(kept, &seen, self.machines);
         let (offline, moves) = reshape(after, &self.goal);
         if !offline.is_empty() {
             self.step(phrase!(StepAssign { count: offline.len() }));

@@ -3,14 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use codis_conventions::text::{bytes, count};
-use codis_problems::{Problem, problem};
+use codis_problems::{Problem, Reason, problem};
 use codis_proto::admin::v1::plan_shape_request::Mode;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::can_follow;
-use codis_state::compatibility::Compatibility;
 use codis_state::goal;
 use codis_state::spares::members;
-use codis_state::version::V5;
 
 use super::Planner;
 use crate::server::shape::layout::{self, Candidate, Seats, masters};
@@ -31,7 +29,7 @@ fn unfit(group: u32, seats: &Seats<'_>) -> Option<Problem> {
         None => "its release cannot read the master's snapshots".to_owned(),
     };
     let reason = format!("{server} cannot be a replica in group {group}: {why}");
-    Some(problem!(NewServerUnfit { server, reason }))
+    Some(problem!(NewServerUnfit { server, reason: Reason::quote(reason) }))
 }
 
 impl<'a> Planner<'a> {
@@ -171,8 +169,6 @@ impl<'a> Planner<'a> {
     pub(super) fn seat(&mut self) -> Result<BTreeMap<u32, Seats<'a>>, String> {
         let (usual, wanted) = (usual_size(self.data), self.wanted);
         let mut groups = self.seats(usual)?;
-        let may_transfer = self.data.version >= V5;
-        let rearranges = Compatibility::of(self.data).rearranges_groups();
         for (address, (id, _)) in &self.grouped {
             let pin = self.pin(address);
             if ![0, *id].contains(&pin) {
@@ -205,7 +201,7 @@ impl<'a> Planner<'a> {
         };
         let usable = pool.iter().filter(|it| !is_spoilt(it) || wanted.added.contains(it.address));
         let (usable, unseated) = (usable.count(), self.unseated(&groups));
-        if may_transfer && (usable + 1..=usable + unseated.len()).contains(&free) {
+        if (usable + 1..=usable + unseated.len()).contains(&free) {
             pool.truncate(usable);
             for server in &unseated {
                 groups.entry(server.group).and_modify(|seats| seats.gives = true);
@@ -239,7 +235,7 @@ impl<'a> Planner<'a> {
         pool.truncate(free.max(choice));
         let (ids, mut seats): (Vec<u32>, Vec<Seats<'a>>) = groups.into_iter().unzip();
         let has_drained = pool.iter().any(|it| it.group != 0 && !ids.contains(&it.group));
-        layout::fill(&mut seats, &mut pool, rearranges && !has_drained);
+        layout::fill(&mut seats, &mut pool, !has_drained);
         if seats.iter().any(Seats::is_blocked) {
             let why = "groups would wait for each other's servers: run `codis-admin scale --cancel` first";
             return Err(why.to_owned());
@@ -251,10 +247,8 @@ impl<'a> Planner<'a> {
             || goal::running(self.data).is_some_and(|goal| !goal.masters.is_empty());
         let may_promote = |at: usize| {
             let group = self.data.groups.get(&ids[at]);
-            let is_quiet = group.is_some_and(|it| it.promotion_failure.is_empty());
-            wanted.has_v5_fields
-                && rearranges
-                && changes
+            let is_quiet = group.is_some_and(|it| it.promotion_failure_code.is_none());
+            changes
                 && is_quiet
                 && wanted.mode != Mode::Shrink
                 && self.data.sentinels.is_empty()

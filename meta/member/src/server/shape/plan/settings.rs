@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use codis_problems::{Notes as _, phrase};
 use codis_proto::admin::v1::{self as api, plan_shape_request::Mode};
 use codis_proto::meta::v1 as pb;
-use codis_state::compatibility::Compatibility;
+use codis_state::migration::settings::is_removed;
 use codis_state::{goal, placement, settings};
 
 use super::Planner;
@@ -43,14 +43,13 @@ impl Planner<'_> {
             restore(&mut originals.settings, &mut values);
             restore(&mut originals.server_settings, &mut server_settings);
         }
+        // The former value of a setting that has been removed is not restored.
+        values.retain(|name, _| declared.settings.contains_key(name) || !is_removed(name));
         settings::set_values(after, &values).map_err(|refusal| refusal.message)?;
         for spec in values.keys().filter_map(|name| settings::find(name)) {
             let (old, new) =
                 (settings::text(data, spec.setting), settings::text(after, spec.setting));
-            // Another release may have another default, which must not replace a declared value.
-            let is_pinned = Compatibility::of(data) != Compatibility::of(after)
-                && data.settings.get(spec.name) != after.settings.get(spec.name);
-            if old != new || is_pinned {
+            if old != new {
                 self.goal.settings.insert(spec.name.to_owned(), new.to_owned());
                 self.step(phrase!(StepSetting { name: spec.name, old, new }));
                 if declared.settings.contains_key(spec.name) {

@@ -504,19 +504,3 @@ fn slots_are_shared_by_the_memory_of_each_groups_smallest_server() {
     shares.sort_unstable();
     assert_eq!(shares, [256, 768]);
 }
-
-#[test]
-fn a_product_of_release_0_4_grows_without_changes_to_its_groups() {
-    for (release, is_unchanged) in [("0.4", true), ("0.5", false)] {
-        let mut fleet = Fleet { size: 2, zones: 0, ..Fleet::new(0, &[100]) };
-        fleet.data.settings.insert("compatibility".to_owned(), release.to_owned());
-        fleet.grow(2, 1);
-        let before = fleet.data.groups.clone();
-        let added = ["new:1", "new:2"]
-            .map(|address| Server { address: address.to_owned(), ..fleet.servers[0].clone() });
-        fleet.servers.extend(added.clone());
-        let planned = fleet.plan_scale(&added).expect("a plan");
-        fleet.carry_out(planned.plan.change.expect("no obstacle"), |_| {});
-        assert_eq!(before.iter().eq(fleet.data.groups.iter().take(2)), is_unchanged);
-    }
-}

@@ -10,14 +10,11 @@
 //! | short | a 1, and a tag of 12 bits | 18 bits: the bucket before the server's cursor |
 //! | restart | a 1, and the lowest level of the next tag | 18 zeros |
 //! | long | a tag of 15 bits | 32 bits: the server's cursor |
-//! | release 0.4 | another hash, of 21 bits | the same |
 //!
-//! Release 0.4 checks only its own form, so that is issued while the leader reports such a proxy.
-//!
-//! Any other cursor is passed on unchecked. It comes from a script, or from a proxy before release
-//! 0.4. These pass our cursors on whole, and servers ignore the bits above their table's size. A
-//! large table does not ignore the tag of the short form, and takes it for a place further on. That
-//! is why this form names the bucket before.
+//! Any other cursor is passed on unchecked, because it comes from a script. A script passes our
+//! cursors on whole, and servers ignore the bits above their table's size. A large table does not
+//! ignore the tag of the short form, and takes it for a place further on. That is why this form
+//! names the bucket before.
 
 use super::tags::{LEVELS, Tags, tag_of};
 use crate::command::{CommandId, ids};
@@ -38,7 +35,6 @@ const SHORT: u64 = 1 << (SHORT_CURSOR_BITS - 1);
 const SHORT_SERVER_BITS: u32 = 18;
 const SHORT_TAG_BITS: u32 = SHORT_CURSOR_BITS - 1 - SHORT_SERVER_BITS;
 const LONG_SERVER_BITS: u32 = 32;
-const RELEASED_TAG_BITS: u32 = 21;
 
 /// The index of the cursor among the arguments.
 const CURSOR: usize = 2;
@@ -63,11 +59,6 @@ enum Verdict {
     Restart(usize),
 }
 
-/// The tag that release 0.4 gives to a process.
-fn released_tag_of(process: Process) -> u32 {
-    process.0 % ((1 << RELEASED_TAG_BITS) - 1) + 1
-}
-
 impl Tag {
     fn new(bits: u64, is_restart: bool) -> Self {
         let [low, middle, high, ..] = (bits << 1 | u64::from(is_restart)).to_le_bytes();
@@ -88,7 +79,6 @@ impl Tag {
         match self.form() {
             Form::Unchecked => Verdict::Continue(0),
             Form::Restart(level) => Verdict::Continue(level),
-            Form::Checked(bits) if bits == released_tag_of(process) => Verdict::Continue(0),
             Form::Checked(bits) => match (0..LEVELS).find(|it| tag_of(process, *it) == bits) {
                 None => Verdict::Restart(0),
                 Some(level) => match tags.level_of(process, level) {
@@ -122,19 +112,16 @@ fn decode(cursor: u64) -> (Tag, u64) {
 }
 
 /// The client's cursor for that of a server.
-fn encode(server: u32, verdict: Verdict, process: Process, tags: &Tags, needs_long: bool) -> u64 {
-    let long = |tag: u32, server: u32| u64::from(tag) << LONG_SERVER_BITS | u64::from(server);
+fn encode(server: u32, verdict: Verdict, process: Process, tags: &Tags) -> u64 {
     let tag = match verdict {
-        Verdict::Restart(_) if needs_long => return long(released_tag_of(process), 0),
         Verdict::Restart(level) => return SHORT | (level as u64) << SHORT_SERVER_BITS,
         Verdict::Continue(_) if server == 0 => return 0,
-        Verdict::Continue(_) if needs_long => return long(released_tag_of(process), server),
         Verdict::Continue(lowest) => tag_of(process, tags.level_of(process, lowest)),
     };
     if server >> SHORT_SERVER_BITS == 0 && tag >> SHORT_TAG_BITS == 0 {
         SHORT | u64::from(tag) << SHORT_SERVER_BITS | step(server.into(), -1)
     } else {
-        long(tag, server)
+        u64::from(tag) << LONG_SERVER_BITS | u64::from(server)
     }
 }
 
@@ -145,7 +132,7 @@ pub(crate) fn is_walk(id: CommandId) -> bool {
 /// The tag of a request's cursor, and the request's arguments with the server's own cursor.
 pub(crate) fn untagged(request: &Request<'_>) -> (Tag, Vec<Vec<u8>>) {
     let mut words: Vec<Vec<u8>> = (0..request.len()).map(|at| request.arg(at).to_vec()).collect();
-    let issued = 0..1 << (LONG_SERVER_BITS + RELEASED_TAG_BITS);
+    let issued = 0..CURSOR_END as i64;
     let cursor = strict_integer(request.arg(CURSOR)).filter(|it| issued.contains(it));
     let Some(cursor) = cursor else { return (Tag::new(0, false), words) };
     let (tag, server) = decode(cursor as u64);
@@ -153,14 +140,14 @@ pub(crate) fn untagged(request: &Request<'_>) -> (Tag, Vec<Vec<u8>>) {
     (tag, words)
 }
 
-fn tagged(reply: &[u8], asked: Tag, process: Process, tags: &Tags, needs_long: bool) -> Vec<u8> {
+fn tagged(reply: &[u8], asked: Tag, process: Process, tags: &Tags) -> Vec<u8> {
     let page = read::elements(reply).and_then(|mut parts| {
         let next: u64 = str::from_utf8(read::text(parts.next()?)?).ok()?.parse().ok()?;
         Some((next, parts.next()?))
     });
     let Some((next, elements)) = page else { return reply.to_vec() };
     let Ok(next) = u32::try_from(next) else { return encode::error(CURSOR_TOO_LARGE) };
-    let cursor = encode(next, asked.check(process, tags), process, tags, needs_long);
+    let cursor = encode(next, asked.check(process, tags), process, tags);
     let mut out = Vec::with_capacity(reply.len() + 16);
     write::array(&mut out, 2);
     write::bulk(&mut out, cursor.to_string().as_bytes());
@@ -174,7 +161,7 @@ pub(crate) const CURSOR_TOO_LARGE: &str =
 impl Core {
     /// The client's reply, if `process` has answered a request whose cursor had the tag `asked`.
     pub(crate) fn tag_cursor(&self, reply: &[u8], asked: Tag, process: Process) -> Vec<u8> {
-        tagged(reply, asked, process, &self.tags, self.needs_long_cursors)
+        tagged(reply, asked, process, &self.tags)
     }
 
     /// Runs HSCAN, SSCAN or ZSCAN.
@@ -225,7 +212,7 @@ mod tests {
     }
 
     fn answer_knowing(next: u64, tag: Tag, process: Process, tags: &Tags) -> u64 {
-        let reply = tagged(&page(next), tag, process, tags, false);
+        let reply = tagged(&page(next), tag, process, tags);
         let cursor = read::elements(&reply).and_then(|mut all| read::text(all.next()?));
         cursor.and_then(strict_integer).expect("a cursor") as u64
     }
@@ -307,19 +294,6 @@ mod tests {
             let server = server % (1 << bits);
             prop_assert!(before(answer(server, ask(0).0, process)) <= before(server));
             prop_assert_eq!(before(SHORT), 0);
-        }
-
-        #[test]
-        fn a_cursor_of_release_0_4_is_continued_only_at_its_process(
-            process: u32,
-            server in servers(),
-        ) {
-            let released = u64::from(process % 0x1f_ffff + 1) << 32 | server;
-            let reply = tagged(&page(server), ask(0).0, Process(process), &Tags::default(), true);
-            prop_assert_eq!(reply, page(released));
-            let (tag, sent) = ask(released);
-            prop_assert_eq!(sent, server);
-            prop_assert_eq!([process, process ^ 1].map(|it| answer(0, tag, it)), [0, SHORT]);
         }
 
         #[test]

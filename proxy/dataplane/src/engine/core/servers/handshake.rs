@@ -196,8 +196,7 @@ impl Core {
     pub(crate) fn on_backend_open(&mut self, backend: BackendId) {
         let auth = self.settings.product_auth.as_bytes();
         let topology = &self.routes.topology;
-        let name = if topology.is_v1 { connection::name_v1 } else { connection::name };
-        let name = name(&self.settings.bearer, topology.epoch);
+        let name = connection::name(&self.settings.bearer, topology.epoch);
         let Some(target) = self.backends.get_mut(backend) else { return };
         if target.state != State::Connecting {
             return;
@@ -334,8 +333,8 @@ impl Core {
     fn pass_fence(&mut self, backend: BackendId, value: &str) -> Result<(), String> {
         let address = Arc::clone(&self.backends[backend].address);
         let secret = fence::secret_of(&self.settings.product_auth);
-        let of_v1 = || Fence::parse_v1(value).filter(|_| self.routes.topology.is_v1);
-        let known = Fence::parse(FENCE_KEY, value, &secret).or_else(of_v1);
+        let plain = || Fence::parse_plain(value).filter(|_| self.routes.topology.has_plain_fences);
+        let known = Fence::parse(FENCE_KEY, value, &secret).or_else(plain);
         let Handshake { greeted, greeted_run, .. } = &self.backends[backend].handshake;
         let present = greeted_run.clone();
         let Fence { epoch: fence, run, group } = greeted.copy.with_key(known, &present);

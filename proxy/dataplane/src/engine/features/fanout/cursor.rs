@@ -17,7 +17,7 @@ const LANES_OF_REACH: u64 = 372;
 /// The farthest reach. It looks back for longer than a pass can last.
 const REACH_MAX: u8 = 11;
 
-/// The last value in use. Release 0.4 reads the other fields differently from 12,288 on.
+/// The last value in use.
 const LANE_MAX: u64 = LANES_OF_FULL_PASS + LANES_OF_REACH * REACH_MAX as u64;
 
 /// The low bits of the position's quotient lie below the epoch, and the others above it.
@@ -35,15 +35,14 @@ const SHORT_QUOTIENTS: u64 =
 const LONG_QUOTIENTS: u64 =
     (CURSOR_END >> (EPOCH_SHIFT + LONG_EPOCH_BITS) << QUOTIENT_LOW_BITS) - SHORT_QUOTIENTS;
 
-/// A cursor shows an epoch that is this much later than its pass. Releases before 0.5 then take it
-/// for the cursor of a proxy with a newer topology, and begin again instead of missing keys.
+/// A cursor shows an epoch that is this much later than its pass. Proxies of two releases
+/// continue each other's cursors, so the number must not change.
 const EPOCHS_AHEAD: u64 = 960;
 
-/// A pass begins again when it is this many epochs old. The cursors of releases before 0.5 seem
-/// older than that, because they show the epoch itself.
+/// A pass begins again when it is this many epochs old.
 const PASS_EPOCHS_MAX: u64 = 896;
 
-const _: () = assert!(LANE_MAX < 12_288 && 1 << (REACH_MAX - 1) >= PASS_EPOCHS_MAX);
+const _: () = assert!(LANE_MAX + 1 < 1 << LANE_BITS && 1 << (REACH_MAX - 1) >= PASS_EPOCHS_MAX);
 
 /// One iteration over the groups. The first pass visits all of them. Later passes visit those with
 /// keys that may have been missed.
@@ -101,7 +100,7 @@ fn low(value: u64, bits: u32) -> u64 {
     value & ((1 << bits) - 1)
 }
 
-/// Whether any release can have issued this value.
+/// Whether a proxy can have issued this value.
 pub(super) fn is_valid(value: u64) -> bool {
     low(value, LANE_BITS) != 0 && i64::try_from(value).is_ok()
 }
@@ -112,12 +111,12 @@ impl Cursor {
     ///
     /// High bits of the server's cursor that do not fit are cleared. Redis and Valkey count in
     /// these first, so the result is a few buckets earlier.
-    pub(super) fn encode(self, groups: &[u16], needs_long: bool) -> Option<u64> {
+    pub(super) fn encode(self, groups: &[u16]) -> Option<u64> {
         let (rank, count) = (groups.binary_search(&self.group).ok()? as u64, groups.len() as u64);
         let (first_lane, lanes) = self.pass.lanes();
         let position = low(self.server, (lanes * LONG_QUOTIENTS / count).ilog2()) * count + rank;
         let (quotient, lane) = (position / lanes, first_lane + position % lanes);
-        let (quotient, bits) = match quotient < SHORT_QUOTIENTS && !needs_long {
+        let (quotient, bits) = match quotient < SHORT_QUOTIENTS {
             true => (quotient, SHORT_EPOCH_BITS),
             false => (quotient + SHORT_QUOTIENTS, LONG_EPOCH_BITS),
         };
@@ -128,8 +127,8 @@ impl Cursor {
 
     /// Parses a value at the present epoch. `groups_at` gives the groups of an epoch.
     ///
-    /// Returns `None` if the SCAN has to begin again: the value is from an earlier release or from
-    /// a proxy with a newer topology, or its pass is too old.
+    /// Returns `None` if the SCAN has to begin again: the value is from a proxy with a newer
+    /// topology, or its pass is too old.
     pub(super) fn decode<'a>(
         value: u64,
         now: u64,
@@ -181,24 +180,13 @@ mod tests {
         )
     }
 
-    /// The epoch that releases 0.2 to 0.4 find in a value whose lowest field is below 12,288.
-    fn released_epoch(value: u64, now: u64) -> u64 {
-        let (period, ahead) = (1 << 14, now + 1024);
-        match now - low(now, 14) + low(value >> 18, 14) {
-            epoch if epoch > ahead && epoch >= period => epoch - period,
-            epoch if epoch + period <= ahead => epoch + period,
-            epoch => epoch,
-        }
-    }
-
     proptest! {
         #[test]
         fn a_cursor_has_14_digits_at_most_and_is_continued_at_its_bucket_or_before(
             (cursor, groups) in cursors(),
             age in 0..PASS_EPOCHS_MAX,
-            needs_long: bool,
         ) {
-            let value = cursor.encode(&groups, needs_long).expect("its group is listed");
+            let value = cursor.encode(&groups).expect("its group is listed");
             prop_assert!(is_valid(value) && value < 100_000_000_000_000);
             let read = Cursor::decode(value, cursor.pass.epoch + age, |_| Some(&groups));
             let read = read.expect("a cursor");
@@ -212,7 +200,7 @@ mod tests {
             (cursor, groups) in cursors(),
             age in prop_oneof![-64_i64..0, PASS_EPOCHS_MAX as i64..4096],
         ) {
-            let value = cursor.encode(&groups, false).expect("its group is listed");
+            let value = cursor.encode(&groups).expect("its group is listed");
             let now = cursor.pass.epoch.saturating_add_signed(age);
             prop_assert_eq!(Cursor::decode(value, now, |_| Some(&groups)), None);
         }
@@ -223,30 +211,6 @@ mod tests {
             prop_assert!(read.is_none_or(|it| [3, 7].contains(&it.group) && it.server >> 32 == 0));
             prop_assert_eq!(Cursor::decode(value >> less, now, |_| Some(&[])), None);
             prop_assert_eq!(Cursor::decode(RESTART, now, |_| Some(&[3, 7])), None);
-        }
-
-        #[test]
-        fn a_cursor_of_an_earlier_release_begins_again(
-            epoch in 64_u64..1 << 42,
-            age in -63_i64..3000,
-            high in (0_u64..1 << 31, 0..32).prop_map(|(high, less)| high >> less),
-            (reach, group) in (0_u64..16, 1_u64..1 << 14),
-        ) {
-            let shown = if group < 12_288 { epoch } else { epoch + 768 };
-            let value = high << 32 | low(shown, 14) << 18 | reach << 14 | group;
-            prop_assert!(is_valid(value));
-            let now = epoch.saturating_add_signed(age);
-            prop_assert_eq!(Cursor::decode(value, now, |_| Some(&[1])), None);
-        }
-
-        #[test]
-        fn earlier_releases_take_a_long_cursor_for_one_of_a_newer_topology(
-            (cursor, groups) in cursors(),
-            age in -64..PASS_EPOCHS_MAX as i64,
-        ) {
-            let value = cursor.encode(&groups, true).expect("its group is listed");
-            let now = cursor.pass.epoch.saturating_add_signed(age);
-            prop_assert!(released_epoch(value, now) > now);
         }
 
         #[test]
@@ -264,7 +228,7 @@ mod tests {
     fn last_bucket(groups: &[u16], bits: u32, epoch: u64) -> (u64, bool) {
         let (group, server) = (groups[groups.len() - 1], (1 << bits) - 1);
         let cursor = Cursor { pass: Pass::full(epoch), group, server };
-        let value = cursor.encode(groups, false).expect("its group is listed");
+        let value = cursor.encode(groups).expect("its group is listed");
         (value, Cursor::decode(value, epoch, |_| Some(groups)) == Some(cursor))
     }
 

@@ -231,7 +231,7 @@ mod tests {
             groups: (1..).zip(masters).map(group).collect(),
             slots: vec![Slot { state, locked: false }; SLOT_COUNT],
             placement: Arc::default(),
-            is_v1: false,
+            has_plain_fences: false,
             copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),

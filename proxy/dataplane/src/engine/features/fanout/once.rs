@@ -11,10 +11,10 @@
 
 use super::libraries::on_loaded;
 use super::{FanOuts, Part, Work};
-use crate::command::{CommandId, FanOut, ids, is_option};
+use crate::command::{CommandId, FanOut, ids};
 use crate::engine::core::{Call, Core, Flow};
 use crate::peers::{Endpoint, View};
-use crate::resp::{Request, encode, read};
+use crate::resp::{encode, read};
 use codis_service::hex::hex;
 use sha1::{Digest, Sha1};
 use std::ops::Range;
@@ -33,8 +33,6 @@ pub(super) struct Once {
     /// Identifies the request and the nodes, because one that joins later has nothing to repeat.
     digest: String,
     node: String,
-    /// It succeeds without a receipt, which nodes before release 0.5 do not leave.
-    may_repeat: bool,
     step: Step,
     /// The reply if the request has succeeded, here or at another node.
     success: Vec<u8>,
@@ -72,20 +70,6 @@ fn as_success(id: CommandId, reply: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// The same request with REPLACE, if it would fail for a library that exists.
-fn with_replace<'a>(id: CommandId, request: &'a Request<'_>) -> Option<[&'a [u8]; 4]> {
-    let appends = request.len() == 4 && is_option(request.arg(3), b"append");
-    match id {
-        ids::FUNCTION_LOAD if request.len() == 3 => {
-            Some([b"FUNCTION", b"LOAD", b"REPLACE", request.arg(2)])
-        }
-        ids::FUNCTION_RESTORE if request.len() == 3 || appends => {
-            Some([b"FUNCTION", b"RESTORE", request.arg(2), b"REPLACE"])
-        }
-        _ => None,
-    }
-}
-
 impl FanOuts {
     /// Runs such a request at a node.
     pub(crate) fn run_once(&mut self, core: &mut Core, call: Call<'_>, view: &View) -> Flow {
@@ -96,16 +80,12 @@ impl FanOuts {
         let nodes: String = view.nodes.iter().map(Endpoint::id).collect();
         let digest = hex(&Sha1::new_with_prefix(nodes).chain_update(request.bytes).finalize());
         let node = view.node.as_ref().map(Endpoint::id).unwrap_or_default();
-        let once = Once { digest, node, may_repeat: view.first_node_answers, ..Once::default() };
-        let replacing = with_replace(id, request).filter(|_| once.may_repeat);
-        let replacing = replacing.map(|words| encode::request_with_args(&words));
-        let replacing = replacing.as_ref().map(|(bytes, args)| Request::new(bytes, args));
-        let request = replacing.as_ref().unwrap_or(request);
+        let once = Once { digest, node, ..Once::default() };
         match id {
             ids::FUNCTION_DELETE => {
                 self.ask_all(core, session, id, Work::Once(once), &[request.bytes])
             }
-            _ => self.try_libraries(core, Call { session, id, request }, Work::Once(once)),
+            _ => self.try_libraries(core, call, Work::Once(once)),
         }
     }
 
@@ -124,7 +104,7 @@ impl FanOuts {
                 }
                 once.success = on_loaded(core, success(&parts[0]).unwrap_or_default());
                 let has_failed = parts.iter().all(|part| read::error(&part.reply).is_some());
-                once.error = (has_failed && !once.may_repeat).then(|| parts[0].reply.clone());
+                once.error = has_failed.then(|| parts[0].reply.clone());
                 once.until_us = core.now_us + LOOK_WITHIN_US;
                 self.look_for_receipts(core, fan, once);
             }

@@ -175,11 +175,9 @@ impl FanOuts {
     }
 
     /// The value of a cursor for the client.
-    fn value(&self, core: &Core, cursor: Cursor) -> u64 {
+    fn value(&self, cursor: Cursor) -> u64 {
         let groups = self.history.groups_at(cursor.pass.epoch);
-        groups
-            .and_then(|groups| cursor.encode(groups, core.needs_long_cursors))
-            .unwrap_or(cursor::RESTART)
+        groups.and_then(|groups| cursor.encode(groups)).unwrap_or(cursor::RESTART)
     }
 
     /// Where a SCAN continues: at the group of its cursor, or at the next one if that group no
@@ -283,14 +281,14 @@ impl FanOuts {
         let (server, keys) = match scanned(reply) {
             Some((server, keys)) if server >> 32 == 0 => (server, keys),
             // The client gets what was found, and the error with its next call.
-            _ if scan.steps > 0 => return Some(scan.page(self.value(core, cursor))),
+            _ if scan.steps > 0 => return Some(scan.page(self.value(cursor))),
             _ if read::error(reply).is_some() => return Some(reply.to_vec()),
             None => return Some(encode::error("ERR a server sent an invalid reply to SCAN")),
             Some(_) => return Some(encode::error(CURSOR_TOO_LARGE)),
         };
         if core.restart_unnamed_until().is_some() {
             // The next call waits for the topology, and repeats this step.
-            return Some(scan.page(self.value(core, cursor)));
+            return Some(scan.page(self.value(cursor)));
         }
         let (session, lane) = (self.fans[fan as usize].session, self.fans[fan as usize].lane);
         self.add_keys(core, &mut scan, lane.database, keys);
@@ -304,7 +302,7 @@ impl FanOuts {
             },
             server => {
                 let next = Cursor { server, ..cursor };
-                (Some(next), self.value(core, next) == self.value(core, scan.start))
+                (Some(next), self.value(next) == self.value(scan.start))
             }
         };
         let may_go_on = goes_on
@@ -323,7 +321,7 @@ impl FanOuts {
             self.put(core, fan, master.number, backend, &request);
             return None;
         }
-        Some(scan.page(next.map_or(0, |next| self.value(core, next))))
+        Some(scan.page(next.map_or(0, |next| self.value(next))))
     }
 
     /// Takes the keys of a step that the client has to see.

@@ -38,8 +38,6 @@ pub(crate) use outdated::Change;
 #[derive(Debug, Default)]
 pub(crate) struct Modes {
     view: Arc<View>,
-    /// Until this time it still acts as the first node; see [`node::OVERLAP_US`].
-    first_until_us: u64,
     redirects: redirect::Redirects,
     outdated: outdated::Outdated,
     notices: maintenance::Notices,
@@ -53,9 +51,6 @@ impl Modes {
     pub(crate) fn on_view(&mut self, core: &mut Core, view: &Arc<View>) -> Option<Change> {
         let old = std::mem::replace(&mut self.view, Arc::clone(view));
         core.node_share = view.share;
-        if old.is_first() {
-            self.first_until_us = core.now_us + node::OVERLAP_US;
-        }
         let change = (old.nodes != view.nodes || old.share != view.share).then(|| {
             self.redirects.on_change(core, view);
             self.outdated.on_change(core, &old, view)

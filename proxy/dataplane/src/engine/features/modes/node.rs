@@ -23,10 +23,6 @@ const OLD_VIEW: &str = "CLUSTERDOWN the nodes have changed, so this client may m
 const OTHER_KEYS: &str = "CLUSTERDOWN a node has failed, so this one may have keys that the client \
                           expects elsewhere: read CLUSTER SLOTS, and flush again";
 
-/// How long the former first node goes on answering for the whole product, in microseconds. A
-/// client that asks one node after another at that moment gets keys twice, instead of none.
-pub(super) const OVERLAP_US: u64 = 100_000;
-
 /// How a node runs a command that concerns every server.
 pub(crate) enum Part {
     /// As this kind of fan-out, for the keys or shard channels in these slots.
@@ -55,7 +51,6 @@ impl Modes {
             ids::PUBSUB_CHANNELS | ids::PUBSUB_SHARDCHANNELS if request.len() > 3 => {
                 Part::Run(what, Share::ALL)
             }
-            _ if self.view.first_node_answers => self.all_or_nothing(core, call, what),
             ids::SCAN if !is_first_page(request) => self.part_of_later_page(core, call),
             ids::SCAN
             | ids::KEYS
@@ -137,22 +132,6 @@ impl Modes {
             _ if !slots_named(call).is_empty() => Part::Run(FanOut::Scan, Share::ALL),
             Share::NONE => Part::Refuse(SCAN_OF_OTHER_SHARE.to_owned()),
             share => Part::Run(FanOut::Scan, share),
-        }
-    }
-
-    /// The part with `View::first_node_answers`.
-    fn all_or_nothing(&self, core: &Core, call: Call<'_>, what: FanOut) -> Part {
-        let is_own = |slot: &u16| self.view.owner(*slot) == self.view.node.as_ref();
-        let answers = match call.id {
-            ids::RANDOMKEY => true,
-            ids::SCAN if !is_first_page(call.request) => true,
-            // Some clients ask only the node that has the channel's slot.
-            ids::PUBSUB_SHARDNUMSUB => slots_named(call).first().is_none_or(is_own),
-            _ => self.view.is_first() || core.now_us < self.first_until_us,
-        };
-        match nothing(call, core.sessions[call.session].protocol) {
-            Some(reply) if !answers => Part::Reply(reply),
-            _ => Part::Run(what, Share::ALL),
         }
     }
 }

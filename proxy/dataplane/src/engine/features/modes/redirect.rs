@@ -100,8 +100,7 @@ impl Modes {
         if is_alone {
             self.outdated.on_routed(session, slot, Library::of(target));
         }
-        // Where nodes own no keys, only one that stops redirects.
-        if self.view.share.has(slot) && !self.view.first_node_answers {
+        if self.view.share.has(slot) {
             return None;
         }
         let is_alone = is_alone && core.now_us >= self.spared_until_us(session);

@@ -184,8 +184,7 @@ impl Transactions {
     fn queue_listing(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
         let Call { session, id, request } = call;
         let is_whole = core.is_whole(self.next_database(core, session));
-        let may_divide = core.settings.config.transactions == config::Transactions::Split
-            && core.compatibility().places_listings();
+        let may_divide = core.settings.config.transactions == config::Transactions::Split;
         let has_place = is_whole || may_divide || core.routes.has_one_server();
         if !has_place || !core.share_of(session).is_all() {
             return self.queue_after(core, call);

@@ -78,7 +78,7 @@ function scheduleBackups(old) {
         keep_s: durationSeconds(keep, interval), continuous: Boolean(continuous) };
       const save = async () =>
         report(t('Backups are scheduled.'), await change('ScheduleBackups', { schedule }));
-      const warnings = await retentionWarnings(old, schedule);
+      const warnings = await retentionWarnings(schedule);
       if (!warnings.length) return save();
       return ask({
         title: t('This deletes backups earlier'), action: t('Save anyway'), danger: true,
@@ -90,20 +90,12 @@ function scheduleBackups(old) {
 
 /**
  * What a new schedule would delete.
- * @param {Schedule | undefined} old
  * @param {Schedule} schedule
  * @returns {Promise<string[]>}
  */
-async function retentionWarnings(old, schedule) {
-  try {
-    const { problems = [] } = await askMember('CheckBackupSchedule', { schedule });
-    return problems.map((/** @type {object} */ problem) => said(problem));
-  } catch (error) {
-    // A leader before release 0.5 does not check.
-    if (/** @type {{ code?: string }} */ (error).code !== 'UNIMPLEMENTED') throw error;
-    const isShorter = old?.url === schedule.url && old.keep_s > schedule.keep_s;
-    return isShorter ? [t('Older backups of the schedule are deleted.')] : [];
-  }
+async function retentionWarnings(schedule) {
+  const { problems = [] } = await askMember('CheckBackupSchedule', { schedule });
+  return problems.map((/** @type {object} */ problem) => said(problem));
 }
 
 function endSchedule() {

@@ -18,7 +18,7 @@ const GROUPS_MAX = 100;
 let groupFilter = '';
 let redrawPage = () => {};
 
-/** The state of a server or a proxy. A leader of an older release does not describe it. */
+/** The state of a server or a proxy. */
 export const stateBadge = ({ state }) =>
   badge(state ? [state[0], said(state[1])] : ['warn', t('unknown')]);
 

@@ -7,8 +7,8 @@
 // phase], where phase is a place in `phases`, from 1. A `state` is [tone, phrase], a reason is a
 // phrase, and `hits` is [percent, error]. `changes` is the index
 // of the newest change in the history. With `part`, the details of groups and proxies are still on
-// their way: groups have only their `order`. `problems` are those of problem.proto; a leader of
-// release 0.2 sends only their texts, in `severe` and `notes`. `commands` are [name,
+// their way: groups have only their `order`. `problems` are those of problem.proto, and `severe`
+// and `notes` have their texts. `commands` are [name,
 // requests/s, errors/s, mean latency in µs], and `failovers` are [seconds since 1970, group].
 // `survival` has the phrases of one line. `operations` are those of admin.proto, with the phrase as
 // `name`.

@@ -13,7 +13,7 @@ import { addSpare, wipeSpare } from './spares.js';
 import { said, t } from './words.js';
 
 /**
- * @typedef {object} Problem As in problem.proto. Members of older releases send fewer fields.
+ * @typedef {object} Problem As in problem.proto.
  * @property {string} code
  * @property {string} text
  * @property {string} severity

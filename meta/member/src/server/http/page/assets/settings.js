@@ -18,16 +18,7 @@ async function loadSettings(redraw) {
   redraw();
 }
 
-const isOfBehaviour = (problem) => problem.code === 'BehaviourChanges';
-
-/** The text of a consequence. The arguments of a changed behaviour are texts themselves. */
-function consequence(problem) {
-  if (!isOfBehaviour(problem)) return said(problem);
-  const translated = Object.entries(problem.arguments).map(([name, text]) => [name, t(text)]);
-  return said({ ...problem, arguments: Object.fromEntries(translated) });
-}
-
-/** Saves the changes. If they turn a protection off or change behaviour, it asks first. */
+/** Saves the changes. If they turn a protection off, it asks first. */
 async function save(redraw) {
   const values = { ...typed };
   const run = async () => {
@@ -36,17 +27,12 @@ async function save(redraw) {
     await loadSettings(redraw);
   };
   try {
-    const { problems = [] } = await askMember('CheckSettings', { values }).catch((error) => {
-      // A leader of an older release does not check.
-      if (error.code === 'UNIMPLEMENTED') return {};
-      throw error;
-    });
+    const { problems = [] } = await askMember('CheckSettings', { values });
     if (!problems.length) return await run();
     ask({
-      title: problems.some(isOfBehaviour)
-        ? t('This changes how the product behaves') : t('This turns a protection off'),
+      title: t('This turns a protection off'),
       action: t('Save anyway'), danger: true, run,
-      text: problems.map((lost) => h('p', { class: 'warn' }, consequence(lost))),
+      text: problems.map((lost) => h('p', { class: 'warn' }, said(lost))),
     });
   } catch (error) {
     tell(reason(error), 'bad');

@@ -39,7 +39,7 @@ const filled = (text, { arguments: values, reasons }) => text.replace(/\{(\w+)\}
 
 /**
  * A problem or a phrase of a member, in the page's language. It stays `english` if the member sent
- * no code, as older releases may, or one that this page does not know.
+ * no code, or one that this page does not know.
  */
 export function said(coded, english = coded.text ?? coded) {
   const text = language === 'zh' && chinese.codes[coded?.code];

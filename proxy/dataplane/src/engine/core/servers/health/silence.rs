@@ -11,15 +11,14 @@
 //! New requests [wait in the proxy](crate::engine::core::servers::overload) meanwhile. Reads of a
 //! silent replica go to another server, if they can.
 //!
-//! A silence is *explained* if a request that [may take long](explains_silence) was sent before
+//! A silence is *explained* if a request that [may take long](may_take_long) was sent before
 //! it began. A later request cannot be its cause. The metadata group waits longer for such a
 //! master, and `backend_ping_timeout` does not apply to it. Shards tell each other about that.
 
-use super::work::explains_silence;
+use super::work::may_take_long;
 use crate::engine::core::connections::in_flight::since_us;
 use crate::engine::core::{Backend, Core, InFlight, Kind, Role, Server, State};
 use crate::engine::effect::Effect;
-use crate::engine::settings::us;
 use crate::ids::BackendId;
 use crate::stats::MasterSilence;
 use crate::topology::Address;
@@ -36,14 +35,9 @@ impl Backend {
 }
 
 impl Core {
-    /// `backend_ping_timeout` in microseconds; 0 for no timeout.
-    fn ping_timeout_us(&self) -> u64 {
-        self.settings.ping_timeout_us.unwrap_or_else(|| us(self.compatibility().ping_timeout()))
-    }
-
     /// How often a request without a reply is checked, in microseconds; 0 for never.
     pub(super) fn silence_step_us(&self) -> u64 {
-        let steps = [self.settings.silent_us, self.ping_timeout_us().div_ceil(2)];
+        let steps = [self.settings.silent_us, self.settings.ping_timeout_us.div_ceil(2)];
         steps.into_iter().filter(|step| *step > 0).min().unwrap_or(0)
     }
 
@@ -87,7 +81,7 @@ impl Core {
         if silent < step {
             return Some(now + step - silent);
         }
-        if self.settings.silent_us > 0 && self.compatibility().throttles_overload() {
+        if self.settings.silent_us > 0 {
             self.throttle_silent(server);
         }
         let is_asked = self.ask_beside_script(server as u16, &connections);
@@ -123,7 +117,7 @@ impl Core {
         silent_us: u64,
         is_explained: bool,
     ) -> Option<String> {
-        let (limit_us, silent_ms) = (self.ping_timeout_us(), silent_us / 1000);
+        let (limit_us, silent_ms) = (self.settings.ping_timeout_us, silent_us / 1000);
         if self.is_replaced(backend) {
             return Some(format!("no response for {silent_ms} ms from a replaced server"));
         }
@@ -191,8 +185,7 @@ impl Core {
     fn work_us(&self, target: &Backend) -> Option<u64> {
         let age_us = |entry: &InFlight| since_us(self.now_us).wrapping_sub(entry.since_us);
         let is_work = |entry: &&InFlight| {
-            let is_long = explains_silence(entry.command, age_us(entry), self.compatibility())
-                || target.large_us == Some(entry.since_us);
+            let is_long = may_take_long(entry.command) || target.large_us == Some(entry.since_us);
             is_long && self.session_of(entry).is_some()
         };
         let is_working = target.awaits_server() && target.role != Role::Waiter;
@@ -223,7 +216,7 @@ impl Core {
 
     /// Tells the other shards from time to time that a server's silence is explained.
     fn report_busy(&mut self, server: usize) {
-        let (limit_us, target) = (self.ping_timeout_us(), &mut self.routes.servers[server]);
+        let (limit_us, target) = (self.settings.ping_timeout_us, &mut self.routes.servers[server]);
         if limit_us > 0 && self.now_us >= target.health.told_busy_us + limit_us / 4 {
             target.health.told_busy_us = self.now_us;
             self.effects.push(Effect::Busy { address: Address::clone(target.address()) });
@@ -231,7 +224,7 @@ impl Core {
     }
 
     pub(crate) fn on_busy(&mut self, address: &Address) {
-        let until_us = self.now_us + self.ping_timeout_us();
+        let until_us = self.now_us + self.settings.ping_timeout_us;
         let mut servers = self.routes.servers.iter_mut();
         if let Some(server) = servers.find(|server| server.address() == address) {
             server.health.busy_until_us = until_us;

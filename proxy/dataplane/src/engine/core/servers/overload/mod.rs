@@ -121,7 +121,6 @@ impl Core {
         // The request may have waited for the connection.
         if now_us - target.times.since_us < latency_us.into()
             || now_us < target.times.unthrottled_until_us
-            || !self.compatibility().throttles_overload()
         {
             return;
         }

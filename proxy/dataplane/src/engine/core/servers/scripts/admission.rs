@@ -65,9 +65,7 @@ impl Core {
 
     /// Whether code needs checks. A standby's cannot write, and nobody could add checks there.
     pub(crate) fn refuses_unchecked_code(&self) -> bool {
-        self.refuses_unknown_scripts()
-            && self.compatibility().refuses_unchecked_code()
-            && !self.routes.topology.rules.has_replicas_as_masters()
+        self.refuses_unknown_scripts() && !self.routes.topology.rules.has_replicas_as_masters()
     }
 }
 

@@ -208,15 +208,9 @@ impl Core {
         if topology.groups.len() > 1 { topology.rules.script_keys } else { ScriptKeys::Off }
     }
 
-    /// What the checks refuse in a call with this command.
-    pub(super) fn refuses(&self, id: CommandId) -> Refuses {
-        match id {
-            _ if self.script_keys() != ScriptKeys::Refuse => Refuses::Nothing,
-            _ if self.routes.topology.rules.collects_misplaced => Refuses::All,
-            _ if self.compatibility().refuses_lists_and_functions() => Refuses::All,
-            ids::FCALL | ids::FCALL_RO => Refuses::Nothing,
-            _ => Refuses::Names,
-        }
+    /// What the checks refuse.
+    pub(super) fn refuses(&self) -> Refuses {
+        if self.script_keys() == ScriptKeys::Refuse { Refuses::All } else { Refuses::Nothing }
     }
 
     /// Whether a script is refused although servers may have it: nobody has its text any more, so
@@ -264,7 +258,7 @@ impl Core {
         (call, is_watched): (ScriptCall<'_>, bool),
         write: impl FnOnce(&Context<'_>, &Placement) -> Vec<u8>,
     ) -> Vec<u8> {
-        let refuses = if is_watched { Refuses::NothingYet } else { self.refuses(call.id) };
+        let refuses = if is_watched { Refuses::NothingYet } else { self.refuses() };
         let topology = &self.routes.topology;
         let (key, neighbours) = neighbours(&topology.placement, call);
         let own = is_watched.then(|| {

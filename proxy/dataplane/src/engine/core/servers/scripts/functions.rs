@@ -7,8 +7,7 @@
 use super::{ScriptCall, replaced};
 use crate::command::{CommandId, ids};
 use crate::engine::core::{Core, Kind, Lane};
-use crate::lua::context::{Context, Refuses};
-use crate::lua::library::{self, ADDED, TWIN};
+use crate::lua::library::{self, TWIN};
 use crate::resp::{Request, encode, read};
 use crate::topology::ScriptKeys;
 use ahash::AHashMap;
@@ -26,8 +25,6 @@ const MISSING_MAX: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     WithTwin,
-    /// The leader has added the twin.
-    WithAddedTwin,
     Plain,
     /// Nothing. If it is loaded meanwhile, that is most likely through a proxy.
     Missing,
@@ -53,10 +50,8 @@ impl Functions {
         for function in functions.flat_map(each) {
             let field = |name: &[u8]| read::word(read::field(function, name)?);
             let Some(name) = field(b"name").map(<[u8]>::to_ascii_lowercase) else { continue };
-            let is_added = field(b"description") == Some(ADDED);
-            let with_twin = if is_added { Form::WithAddedTwin } else { Form::WithTwin };
             match name.strip_prefix(TWIN) {
-                Some(own) => _ = self.forms.insert(own.to_vec(), with_twin),
+                Some(own) => _ = self.forms.insert(own.to_vec(), Form::WithTwin),
                 None if self.forms.get(&name).is_some_and(|form| *form != Form::Missing) => {}
                 None => _ = self.forms.insert(name, Form::Plain),
             }
@@ -66,9 +61,7 @@ impl Functions {
 
 impl Core {
     pub(super) fn checks_functions(&self) -> bool {
-        let is_watched = self.watches_scripts() && self.compatibility().prepares_first_split();
-        self.routes.topology.rules.checks_functions
-            && (is_watched || self.script_keys() != ScriptKeys::Off)
+        self.watches_scripts() || self.script_keys() != ScriptKeys::Off
     }
 
     /// Whether the function of a call lacks checks. `None` while the call has to wait for the list
@@ -136,7 +129,7 @@ impl Core {
     pub(crate) fn twins_listed(&self) -> Option<i64> {
         let known = self.scripts.functions.values().filter(|known| !known.forms.is_empty());
         let forms = known.max_by_key(|known| known.listed_us)?.forms.values();
-        Some(forms.filter(|it| matches!(it, Form::WithTwin | Form::WithAddedTwin)).count() as i64)
+        Some(forms.filter(|it| **it == Form::WithTwin).count() as i64)
     }
 
     /// The libraries may have changed.
@@ -150,23 +143,17 @@ impl Core {
     pub(super) fn call_of_twin(&mut self, group: u32, call: ScriptCall<'_>) -> Option<Vec<u8>> {
         let (request, name) = (call.request, call.request.arg(1));
         let is_watched = self.watches(call, name);
-        if !is_watched && (!self.checks_functions() || self.script_keys() == ScriptKeys::Off) {
+        if !is_watched && self.script_keys() == ScriptKeys::Off {
             return None;
         }
         let known = self.scripts.functions.get(&group);
         let form = known.and_then(|known| known.forms.get(&name.to_ascii_lowercase()));
-        if form == Some(&Form::Plain) || !self.checks_functions() {
+        if form == Some(&Form::Plain) {
             self.note_unchecked(call, ScriptDoubt::PlainLibrary, false);
             return None;
         }
-        let only_reports = !is_watched
-            && form == Some(&Form::WithAddedTwin)
-            && !self.compatibility().added_checks_refuse()
-            && !self.routes.topology.rules.collects_misplaced;
-        let context = self.context(group, (call, is_watched), |context, rules| {
-            let refuses = if only_reports { Refuses::Nothing } else { context.refuses };
-            Context { refuses, ..*context }.for_function(rules)
-        });
+        let context =
+            self.context(group, (call, is_watched), |context, rules| context.for_function(rules));
         Some(replaced(request, [request.arg(0), &[TWIN, name].concat()], 0, &[context]))
     }
 
@@ -178,7 +165,7 @@ impl Core {
         request: &Request<'_>,
     ) -> Option<Vec<u8>> {
         let rules = self.routes.topology.rules;
-        if !rules.checks_functions || rules.script_keys == ScriptKeys::Off {
+        if rules.script_keys == ScriptKeys::Off {
             return None;
         }
         let checked = library::with_checks;

@@ -100,7 +100,7 @@ impl Core {
                 return self.restored(backend, entry, result);
             }
             if let Some(stray) = self.stray_in(backend, entry, line) {
-                let is_refused = self.refuses(entry.command) != Refuses::Nothing
+                let is_refused = self.refuses() != Refuses::Nothing
                     && !self.routes.has_one_owner
                     && stray.reach != Reach::Tagged
                     && !line.starts_with(stray::REPORTED);

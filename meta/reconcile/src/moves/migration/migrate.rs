@@ -1,8 +1,7 @@
-//! Moves keys from a source to a target as cluster version 1 does, together with its proxies.
+//! Moves keys from a source to a target with MIGRATE, as release 0.1 has begun to.
 //!
-//! Keys move by `move.lua`, in one atomic step on the source, so it does not matter how many
-//! processes move the same key. MIGRATE replaces nothing: if the target has a key, its copy is
-//! valid.
+//! Keys move by `move.lua`, in one atomic step on the source. MIGRATE replaces nothing: if the
+//! target has a key, its copy is valid.
 //!
 //! If a MIGRATE times out, its RESTORE may still run later, after a client has deleted the key on
 //! the target. So the script runs only while the source is *clean*: a hash there has its run id
@@ -183,7 +182,10 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
         };
         let results: Vec<i64> = answer.iter().take(keys.len()).filter_map(Value::integer).collect();
         if results.len() != keys.len() {
-            return Err(unfit!(self.source, UnlikeRedis { command: "EVAL" }));
+            return Err(unfit!(
+                self.source,
+                UnlikeRedis { command: codis_problems::Reason::quote("EVAL") }
+            ));
         }
         if let Some(failed) = results.iter().position(|result| *result == FAILED) {
             let why = answer.last().and_then(Value::text).unwrap_or_default();
@@ -197,8 +199,7 @@ impl<'a, M: Member, S: Servers, N: Net> Way<'a, M, S, N> {
         Ok(Some(results))
     }
 
-    /// Moves a key between servers of Codis 3.2 that the script must leave alone. No proxy moves
-    /// such a key or writes to it.
+    /// Moves a key between servers of Codis 3.2 that the script must leave alone.
     async fn dump_and_restore(&mut self, database: u32, key: Vec<u8>) -> Result<(), Trouble> {
         let ask = |name: &str| vec![name.into(), key.clone()];
         let read = self.source.all_well_in(database, vec![ask("PTTL"), ask("DUMP")], LARGE_MAX);

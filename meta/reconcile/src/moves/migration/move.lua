@@ -1,4 +1,4 @@
--- Moves keys to another server, in one atomic step on the source. See way.rs.
+-- Moves keys to another server, in one atomic step on the source. See migrate.rs.
 --
 -- KEYS: the keys, all of the selected database.
 -- ARGV: run id, host, port, database, timeout in ms, COPY or -, the bytes and the elements of a

@@ -1,4 +1,4 @@
-//! Removes the fields that an older release does not know, as its decoder does.
+//! Removes the fields that the first two releases do not know, as their decoders do.
 
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
@@ -53,7 +53,8 @@ pub(super) fn change_as_v2(mut change: Change) -> Option<Change> {
     Some(change)
 }
 
-/// Removes the fields that came after version 1.
+/// Removes the fields that came after version 1. A reason stays, as a text in stored data, and as a
+/// code in memory.
 pub(super) fn state_as_v1(data: &mut pb::State) {
     (data.terms_before, data.placement, data.hours, data.has_served) = (0, None, 0, false);
     data.server_settings.clear();
@@ -61,25 +62,49 @@ pub(super) fn state_as_v1(data: &mut pb::State) {
     data.spares.clear();
     for slot in &mut data.slots {
         slot.swept_at.clear();
-        slot.given_up.clear();
+        (slot.given_up, slot.given_up_code) = Default::default();
         slot.receipt = None;
         if let Some(action) = &mut slot.action {
             action.phase.take_if(|phase| matches!(phase, Phase::Copying(_)));
         }
     }
     for group in data.groups.values_mut() {
-        let pb::Group { id, servers, promotion, promotion_failure, .. } = std::mem::take(group);
+        let pb::Group { id, servers, promotion, promotion_failure, promotion_failure_code, .. } =
+            std::mem::take(group);
         let promotion = promotion.map(|promotion| pb::Promotion { failover: None, ..promotion });
         let servers = servers.into_iter().map(server_as_v1).collect();
-        *group = pb::Group { id, servers, promotion, promotion_failure, ..Default::default() };
+        *group = pb::Group {
+            id,
+            servers,
+            promotion,
+            promotion_failure,
+            promotion_failure_code,
+            ..Default::default()
+        };
     }
     data.proxies.values_mut().for_each(|proxy| proxy.process = 0);
     data.leaving.values_mut().for_each(|proxy| proxy.process = 0);
 }
 
 fn server_as_v1(server: pb::Server) -> pb::Server {
-    let pb::Server { address, datacenter, replica_reads, sync, sync_failure, .. } = server;
-    pb::Server { address, datacenter, replica_reads, sync, sync_failure, ..Default::default() }
+    let pb::Server {
+        address,
+        datacenter,
+        replica_reads,
+        sync,
+        sync_failure,
+        sync_failure_code,
+        ..
+    } = server;
+    pb::Server {
+        address,
+        datacenter,
+        replica_reads,
+        sync,
+        sync_failure,
+        sync_failure_code,
+        ..Default::default()
+    }
 }
 
 /// Removes the fields of version 1 that version 2 does not have.

@@ -1,11 +1,9 @@
-//! Completes the moves that cluster version 1 began.
+//! The part of the migration that needs the servers: it completes the moves that release 0.1 has
+//! begun.
 //!
-//! A slot that is *migrating* has keys on both groups. The leader moves the rest to the target, and
-//! hands the slot over when a whole scan of the source finds none. Proxies of that version move
-//! keys too, those that their clients ask for. [`migrate`] has the protocol that makes this safe.
-//!
-//! Slots that have not reached that phase have all their keys on the source. They wait until the
-//! cluster version has risen, and then move like any other.
+//! That release moved a slot key by key, so a slot that is *migrating* has keys on both groups. Its
+//! requests wait. The leader moves the remaining keys to the target, and hands the slot over when a
+//! whole scan of the source finds none. [`migrate`] has the protocol that makes this safe.
 
 mod migrate;
 
@@ -13,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use codis_conventions::slots;
+use codis_problems::{Reason, ToReason as _};
 use codis_proto::meta::v1 as pb;
 use codis_state::{actions, identity, ranges};
 use futures_util::future::join_all;
 use pb::SlotStep;
-use pb::slot_action::Phase;
 
 use super::exclusion::Moment;
 use super::link::CALL_MAX;
@@ -26,14 +24,14 @@ use super::trouble::Trouble;
 use super::walk::{Page, Walk};
 use super::{Lost, Member, Mover, Servers};
 use crate::leader::member::IDLE_MAX;
-use crate::redis::marks::FORGET_V1;
+use crate::redis::marks::FORGET_OLD_MOVES;
 use codis_client::{Net, request};
 use migrate::Way;
 
-/// The pause after a failure. Proxies of version 1 may wait for the next attempt.
+/// The pause after a failure. Clients wait for the next attempt.
 const BACKOFF: Duration = Duration::from_millis(200);
 
-/// The beginnings of the keys that version 1 keeps for itself.
+/// The beginnings of the keys that release 0.1 has kept for its moves.
 const OWN_KEYS: [&[u8]; 3] = [b"__codis_clean__", b"__codis_copies__", b"{__codis_big__}:"];
 
 /// A source and a target.
@@ -73,35 +71,13 @@ impl Migration {
     }
 }
 
-/// The slots that are at a barrier, with its epoch.
-fn preparing(state: &pb::State) -> BTreeMap<u32, u64> {
-    let epoch = |(number, slot): (u32, &pb::Slot)| match slot.action.as_ref()?.phase? {
-        Phase::Preparing(barrier) => Some((number, barrier.epoch)),
-        _ => None,
-    };
-    (0..).zip(&state.slots).filter_map(epoch).collect()
-}
-
 impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
-    /// The same migrator under cluster version 1, where it must only call [`Self::finish_v1`].
-    #[must_use]
-    pub fn under_v1(mut self) -> Self {
-        self.hosts.is_v1 = true;
-        self
-    }
-
-    /// Completes the moves of all migrating slots. Runs until it is dropped. `is_upgraded` says
-    /// that the cluster version has just risen, so that masters may have keys of version 1.
-    pub async fn finish_v1(&self, is_upgraded: bool) {
-        let mut is_tidy = !self.hosts.is_v1 && !is_upgraded;
+    /// Completes the moves of all migrating slots. Runs until it is dropped. `has_old_keys` says
+    /// whether a server has been seen with keys of such moves.
+    pub async fn finish_split_slots(&self, has_old_keys: impl Fn() -> bool) {
+        let mut is_tidy = true;
         loop {
             let applied = self.member.applied();
-            if self.hosts.is_v1 {
-                let slots = self.member.read_stale(preparing).await.unwrap_or_default();
-                let why = "it moves when the upgrade is complete";
-                // A former leader stops by itself.
-                let _ = self.advance_v1(&slots, SlotStep::RollBack, why).await;
-            }
             let pairs = |state: &pb::State| migrating(state).map(|(_, pair, _)| pair).collect();
             let Ok::<BTreeSet<Pair>, _>(pairs) = self.member.read_stale(pairs).await else {
                 return;
@@ -109,8 +85,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             if !pairs.is_empty() {
                 join_all(pairs.into_iter().map(|pair| self.finish_pair(pair))).await;
                 is_tidy = false;
-            } else if !std::mem::replace(&mut is_tidy, true) {
-                self.forget_v1().await;
+            } else if !std::mem::replace(&mut is_tidy, true) || has_old_keys() {
+                self.forget_old_keys().await;
             }
             self.member.applied_beyond(applied, IDLE_MAX).await;
         }
@@ -118,7 +94,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 
     /// Works on a pair until none of its slots is migrating.
     async fn finish_pair(&self, pair: Pair) {
-        let mut noted = String::new();
+        let mut noted = None;
         loop {
             let moment = self.exclusion.moment();
             let migration =
@@ -126,21 +102,21 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let Ok(Some(migration)) = migration else { return };
             let why = match self.empty_source(&migration, &moment).await {
                 Ok(()) => continue,
-                Err(Trouble::Lost(_) | Trouble::Stale) => noted.clone(),
-                Err(trouble) => trouble.to_string(),
+                Err(Trouble::Lost(_) | Trouble::Stale) => None,
+                Err(trouble) => Some(trouble.to_reason()),
             };
-            if why != noted {
+            if let Some(why) = why.filter(|why| noted.as_ref() != Some(why)) {
                 let slots = ranges(migration.slots.keys().copied());
                 tracing::warn!("the move of slots {slots} cannot be completed yet: {why}");
-                let _ = self.advance_v1(&migration.slots, SlotStep::Note, &why).await;
-                noted = why;
+                let _ = self.advance_split(&migration.slots, SlotStep::Note, Some(&why)).await;
+                noted = Some(why);
             }
             self.net.sleep(BACKOFF).await;
         }
     }
 
     /// Moves every key of the slots, and hands them over. Moves that are paused go on too if they
-    /// can lose no keys, because proxies of later versions cannot serve these slots meanwhile.
+    /// can lose no keys, because proxies cannot serve these slots meanwhile.
     async fn empty_source(&self, migration: &Migration, moment: &Moment) -> Result<(), Trouble> {
         let Migration { source, target, slots, .. } = migration;
         let enter = || {
@@ -158,7 +134,6 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             let (mut walk, mut found) = (Walk::begin(&mut way.source).await?, 0);
             while !walk.is_over() {
                 let _inside = enter()?;
-                // Proxies wait for this, even if the leader finds no keys.
                 way.clean().await?;
                 let page = walk.next(&mut way.source).await?;
                 let Page { database, mut keys } = page.unwrap_or_default();
@@ -169,7 +144,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             if found == 0 {
                 let _inside = enter()?;
                 way.clean().await?;
-                self.advance_v1(slots, SlotStep::Done, "").await?;
+                self.advance_split(slots, SlotStep::Done, None).await?;
                 let (slots, to) = (ranges(slots.keys().copied()), target.group);
                 tracing::info!("slots {slots} have moved from group {} to {to}", source.group);
                 return Ok(());
@@ -179,11 +154,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
 
     /// Proposes a step for slots, each with the epoch of its phase. The caller reads the result
     /// from the state.
-    async fn advance_v1(
+    async fn advance_split(
         &self,
         slots: &BTreeMap<u32, u64>,
         step: SlotStep,
-        reason: &str,
+        reason: Option<&Reason>,
     ) -> Result<(), Lost> {
         for &phase_epoch in slots.values().collect::<BTreeSet<_>>() {
             let slots = slots.iter().filter(|(_, epoch)| **epoch == phase_epoch);
@@ -193,14 +168,14 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         Ok(())
     }
 
-    /// Removes the keys that version 1 needs only while slots migrate, because later proxies do not
-    /// hide them. A master that does not answer loses them when it is admitted.
-    async fn forget_v1(&self) {
+    /// Removes the keys that are needed only while slots migrate, because proxies do not hide them.
+    /// A master that does not answer loses them when it is admitted.
+    async fn forget_old_keys(&self) {
         let masters = |state: &pb::State| -> Vec<GroupMaster> {
             state.groups.values().filter_map(|group| plan::place(state, group, &[])).collect()
         };
         let forget = async |place: &GroupMaster| {
-            let script = vec![(0, request(&["EVAL", FORGET_V1, "0"]))];
+            let script = vec![(0, request(&["EVAL", FORGET_OLD_MOVES, "0"]))];
             self.open(place).await?.ask(script, CALL_MAX).await
         };
         let masters = self.member.read_stale(masters).await.unwrap_or_default();

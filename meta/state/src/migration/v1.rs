@@ -6,18 +6,19 @@
 
 use std::collections::BTreeSet;
 
+use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::SlotStep as Step;
 use pb::command::Change;
 use pb::slot_action::{Migrating, Pending, Phase};
 
-use super::fields;
+use super::v1_fields;
 use crate::barrier::{self, Waiting};
 use crate::refusal::Refusal;
 use crate::settings::{self, Setting};
-use crate::version::{FINISH_UPGRADE, V1};
-use crate::{actions, changes, groups, promotion, proxies, restore, slots, text};
+use crate::version::V1;
+use crate::{actions, changes, groups, promotion, proxies, reasons, restore, slots};
 
 /// How long a source waits for the target within a MIGRATE of a proxy.
 const MIGRATE_TIMEOUT_MS: u64 = 500;
@@ -36,7 +37,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         data.retired_epoch = next_epoch;
     }
     data.time_unix_ms = data.time_unix_ms.max(now);
-    fields::state_as_v1(data);
+    v1_fields::state_as_v1(data);
     name_processes(data);
     Ok(proxy_id)
 }
@@ -58,30 +59,16 @@ fn with_processes(mut change: Change) -> Change {
     change
 }
 
-/// Puts a change of this release into the fields of version 1.
-pub(crate) fn write(change: &mut Change) -> Result<(), Refusal> {
-    match change {
-        Change::ProxyOnline(online) => online.start_unix_ms = online.process,
-        Change::ProxyOffline(offline) => offline.start_unix_ms = offline.process,
-        Change::ProxyAck(acks) => {
-            acks.proxies.values_mut().for_each(|ack| ack.start_unix_ms = ack.process);
-        }
-        Change::GroupPromoteFinish(finish) => {
-            let why = "it did not answer when the group got a new master: sync it when it is back";
-            let absent = finish.absent.drain(..).map(|address| (address, why.to_owned()));
-            finish.not_following.extend(absent);
-        }
-        Change::VersionRaise(_) => return Ok(()),
-        _ => {}
+/// Queues the slots at a barrier again. Under version 1, the barrier comes before the first key.
+pub(super) fn roll_back_moves_at_barriers(data: &mut pb::State) {
+    let slots = data.slots.iter_mut().filter(|slot| actions::is_preparing(slot));
+    for action in slots.filter_map(|slot| slot.action.as_mut()) {
+        action.phase = Some(Phase::Pending(Pending {}));
     }
-    let is_known = fields::change_as_v1(change.clone()).is_some();
-    Refusal::unless(is_known, Code::UnsupportedVersion, || {
-        format!("cluster version 1 does not have this change: {FINISH_UPGRADE}")
-    })
 }
 
-/// Refuses to leave version 1 while a barrier depends on its rules.
-pub(crate) fn refuse_barriers(data: &pb::State) -> Result<(), Refusal> {
+/// Refuses to enter a version before 7 while a barrier depends on the rules of version 1.
+pub(super) fn refuse_barriers(data: &pb::State) -> Result<(), Refusal> {
     data.groups.keys().try_for_each(|group| groups::admit_edit(data, *group))?;
     Refusal::unless(!data.slots.iter().any(actions::is_preparing), Code::SlotBusy, || {
         "slots are at their barrier: try again in a moment".into()
@@ -89,24 +76,15 @@ pub(crate) fn refuse_barriers(data: &pb::State) -> Result<(), Refusal> {
 }
 
 /// Adapts a state of version 1 to later rules.
-pub(crate) fn convert(data: &mut pb::State) {
-    fields::forget_times(data);
+pub(super) fn convert(data: &mut pb::State) {
+    v1_fields::forget_times(data);
     data.has_served = data.groups.values().any(|group| !group.servers.is_empty());
     // Proxies register again, and name their processes.
     data.proxies.values_mut().for_each(|proxy| proxy.process = 0);
-    // Settings keep their values, even if the default has changed.
-    for spec in settings::SPECS.iter().filter(|spec| spec.since == V1) {
-        let value = settings::text(data, spec.setting).to_owned();
-        if value == spec.default {
-            data.settings.remove(spec.name);
-        } else {
-            data.settings.insert(spec.name.to_owned(), value);
-        }
-    }
 }
 
 /// How proxies move keys; `None` under later versions.
-pub(crate) fn move_rules(data: &pb::State) -> Option<pb::MoveRules> {
+pub(super) fn move_rules(data: &pb::State) -> Option<pb::MoveRules> {
     (data.version == V1 && !data.product.is_empty()).then(|| move_rules_of(data))
 }
 
@@ -115,19 +93,18 @@ pub(crate) fn default_move_rules() -> pb::MoveRules {
     move_rules_of(&pb::State::default())
 }
 
-/// The rules that the settings amount to, under any version.
-#[must_use]
-pub fn move_rules_of(data: &pb::State) -> pb::MoveRules {
+fn move_rules_of(data: &pb::State) -> pb::MoveRules {
     let durability = match settings::text(data, Setting::MigrationDurability) {
         "aof" => pb::Durability::Aof,
         "none" => pb::Durability::None,
         _ => pb::Durability::Replica,
     };
+    let big_elements = data.settings.get("migration_big_elements").and_then(|it| it.parse().ok());
     pb::MoveRules {
         timeout_ms: MIGRATE_TIMEOUT_MS,
         durability: durability.into(),
         big_bytes: settings::number(data, Setting::MigrationBigBytes),
-        big_elements: settings::number(data, Setting::MigrationBigElements),
+        big_elements: big_elements.unwrap_or(10_000),
         patience_ms: settings::number(data, Setting::BarrierDeadline) / 1000,
         big_patience_ms: settings::number(data, Setting::MigrationTimeout) / 1000,
     }
@@ -183,11 +160,12 @@ fn begin_promotion(
     change: &pb::GroupPromoteBegin,
     now: u64,
 ) -> Result<(), Refusal> {
-    let failure = data.groups.get(&change.group).map(|group| group.promotion_failure.clone());
+    let failure =
+        data.groups.get(&change.group).and_then(|group| group.promotion_failure_code.clone());
     promotion::begin(data, change)?;
     let phase = Some(pb::promotion::Phase::Preparing(next_barrier(data, now)));
     let group = groups::get_mut(data, change.group);
-    group.promotion_failure = failure.unwrap_or_default();
+    group.promotion_failure_code = failure;
     group.promotion.iter_mut().for_each(|promotion| promotion.phase = phase);
     Ok(())
 }
@@ -221,10 +199,10 @@ fn advance_slots(
             }
             Step::RollBack => {
                 action.phase = Some(Phase::Pending(Pending {}));
-                action.failure = text::reason(&change.reason);
+                action.failure_code = reasons::stored(change.reason_code.as_ref());
             }
-            _ if change.reason.is_empty() => action.failure.clear(),
-            _ => action.failure = text::reason(&change.reason),
+            _ if change.reason_code.is_none() => action.failure_code = None,
+            _ => action.failure_code = reasons::stored(change.reason_code.as_ref()),
         }
     }
     Ok(())
@@ -276,14 +254,15 @@ pub(crate) fn merged(data: &pb::State, backup: &pb::State) -> pb::State {
     }
     for group in restored.groups.values_mut().filter(|group| promotion::parks(group)) {
         group.promotion = None;
-        group.promotion_failure = format!("{ROLLED_BACK}: see which server is master");
+        let text = format!("{ROLLED_BACK}: see which server is master");
+        group.promotion_failure_code = Some(Reason::quote(text).into());
     }
     for slot in &mut restored.slots {
         slot.leftovers_at.clear();
         let is_preparing = actions::is_preparing(slot);
         if let Some(action) = slot.action.as_mut().filter(|_| is_preparing) {
             action.phase = Some(Phase::Pending(Pending {}));
-            action.failure = ROLLED_BACK.into();
+            action.failure_code = Some(Reason::quote(ROLLED_BACK).into());
         }
     }
     restored
