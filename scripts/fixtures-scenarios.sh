@@ -353,5 +353,7 @@ scenario_settings() {
     seq 20 | sed 's/.*/SET confirmed:& &/' | write_to "$proxy_port"
     admin backup create --to "$stores/single" --wait
     admin export >export.toml
-    for program in meta proxy; do "$bin/codis-$program" --default-config >"default-$program.toml"; done
+    for program in meta proxy; do
+        "$bin/codis-$program" --default-config >"default-$program.toml"
+    done
 }

@@ -16,7 +16,7 @@
 #   servers/PORT/           redis.conf and dump.rdb of each server
 #   import.state            the progress of an import, in the scenario `import`
 #   single/, scheduled/, continuous/   stores of backups of the data, in the scenario `backups`
-#   export.toml, default-*.toml        the output of `export` and `--default-config`, in the scenario `settings`
+#   export.toml, default-*.toml        `export` and `--default-config`, in the scenario `settings`
 #   standby/                the second site in the scenario `standby`, laid out like the first
 #   expected/               what the release reported last
 #

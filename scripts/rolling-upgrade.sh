@@ -269,5 +269,5 @@ if timeout 20 "$old/codis-meta" -c member3.toml 2>&1 | tee refusal.log >/dev/nul
 fi
 stop proxy2
 start proxy2 "$old/codis-proxy" --ncpu=1 -c proxy2.toml
-await grep -i "upgrade" proxy2.log
+await grep "start it with release" proxy2.log
 echo "the upgrade has lost nothing"

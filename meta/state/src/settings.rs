@@ -345,7 +345,9 @@ pub fn set_values(data: &mut pb::State, values: &BTreeMap<String, String>) -> Re
     Ok(())
 }
 
-fn unknown(name: &str) -> Refusal {
+/// The refusal of a name that no setting has.
+#[must_use]
+pub fn unknown(name: &str) -> Refusal {
     let message = match migration::settings::is_removed(name) {
         true => format!("the setting {name} has been removed: leave it out"),
         false => format!(

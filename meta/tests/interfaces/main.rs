@@ -1,4 +1,4 @@
-//! `promised.txt` is a snapshot of the programs' public interfaces, so that a diff shows each change.
+//! `promised.txt` is a snapshot of the public interfaces, so that a diff shows each change.
 //!
 //! The test runs the real programs, and notes the name and the type of each item that they show.
 //! A probe that fails notes nothing, and the comparison reports what is missing. `make interfaces`

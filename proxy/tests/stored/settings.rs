@@ -45,6 +45,7 @@ fn a_member_skips_removed_settings_once_and_writes_go_on() {
         assert_eq!(value("maint_notifications"), Some("false"));
         let log = fixture.read("log");
         assert_skips_each_once(&log);
+        assert!(log.contains("script_keys changes from report to refuse"), "{log}");
         assert!(log.contains("write_acks of group 1 is lowered from 2 to 1"), "{log}");
 
         // It has written a snapshot, so it does not migrate again.

@@ -7,6 +7,8 @@ use crate::{Failure, output};
 use clap::Subcommand;
 use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
+use codis_state::migration::settings::is_removed;
+use codis_state::settings::unknown;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Subcommand)]
@@ -71,6 +73,10 @@ impl Session {
             }
             ConfigCommand::Set { settings, confirm, wait } => {
                 let values = pairs(&settings)?;
+                // Until an upgrade has finished, the leader would still take it.
+                if let Some(name) = values.keys().find(|name| is_removed(name)) {
+                    return Err(Failure::Said(unknown(name).message));
+                }
                 self.warn_of_settings(&values, confirm).await?;
                 let call = self.change(wait);
                 let request = api::SetSettingsRequest { call, values: values.clone() };
@@ -131,11 +137,7 @@ fn chosen(all: api::Settings, names: &[String]) -> Result<api::Settings, Failure
     }
     let find = |name: &String| {
         let found = all.settings.iter().find(|setting| setting.name == *name).cloned();
-        found.ok_or_else(|| {
-            Failure::Said(format!(
-                "there is no setting {name:?}: `codis-admin config get` lists all"
-            ))
-        })
+        found.ok_or_else(|| Failure::Said(unknown(name).message))
     };
     let settings = names.iter().map(find).collect::<Result<_, _>>()?;
     Ok(api::Settings { settings, ..api::Settings::default() })

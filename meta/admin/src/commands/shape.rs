@@ -19,9 +19,6 @@ use std::time::{Duration, Instant};
 /// How long planning may take. It asks every server, and may sample keys.
 pub(super) const PLAN_TIME: Duration = Duration::from_secs(300);
 
-/// The default of `--give-up-after`.
-pub(super) const GIVE_UP_AFTER_S: u64 = 30;
-
 /// How often the progress is checked, and servers that are starting.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -49,7 +46,7 @@ pub(crate) struct Order {
     #[arg(long, conflicts_with = "detach")]
     wait: bool,
     /// Fail when one obstacle has lasted for this long; 0 for never. The leader keeps trying
-    #[arg(long, value_name = "SECONDS", conflicts_with = "detach", default_value_t = GIVE_UP_AFTER_S)]
+    #[arg(long, value_name = "SECONDS", conflicts_with = "detach", default_value_t = 30)]
     give_up_after: u64,
 }
 

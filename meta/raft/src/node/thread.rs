@@ -202,8 +202,8 @@ impl<S: LogStore> Thread<S> {
         }
     }
 
-    /// Migrates the state of an old release. That is a leader's first act, and until it is done, the
-    /// rest of the process does not learn that this member leads.
+    /// Migrates the state of an old release. That is a leader's first act, and until it is done,
+    /// the rest of the process does not learn that this member leads.
     fn migrate(&mut self) {
         let state = &self.member.machine().state;
         let is_due = state.needs_migration() && self.member.leads_with_whole_log();

@@ -19,7 +19,7 @@ pub(crate) struct Copies {
     pub(crate) uptime_s: u64,
     /// It seals the copies.
     secret: String,
-    /// The users with the reserved prefix. `None` if the server keeps no copies, because it has no ACL.
+    /// The users with the reserved prefix. `None` if the server has no ACL, and keeps no copies.
     users: Option<Vec<String>>,
 }
 

@@ -176,5 +176,11 @@ pub(super) fn notes(before: &pb::State, after: &pb::State) -> Vec<String> {
             )
         })
     };
-    skipped.chain(after.groups.values().filter_map(lowered)).collect()
+    let changed = settings::SPECS.iter().filter_map(|spec| {
+        let [old, new] = [before, after].map(|data| settings::text(data, spec.setting));
+        let name = spec.name;
+        (old != new)
+            .then(|| format!("{name} changes from {old} to {new}, which is its default now"))
+    });
+    skipped.chain(changed).chain(after.groups.values().filter_map(lowered)).collect()
 }

@@ -151,7 +151,7 @@ impl Call {
 }
 
 impl Stream {
-    /// The next message from the proxy that is not about scripts; `None` once it has ended the stream.
+    /// The proxy's next message that is not about scripts; `None` once it has ended the stream.
     pub(super) async fn next(&mut self) -> Option<ProxyBody> {
         loop {
             match self.inbound.message().await.ok().flatten()?.body {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
-use tokio::time::{Instant, sleep, timeout_at};
+use codis_state::version::check_program;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Request, Status};
 
 use crate::server::forward::{self, Route};
@@ -18,6 +19,9 @@ use codis_raft::{self as raft, Change, Refusal, Role};
 
 /// How long a membership change may take if the caller sets no limit.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a new member without a vote may take to name its release.
+const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long it may take to record a change of the members in the history.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -134,6 +138,11 @@ pub(super) async fn add(
         let wait = Instant::now() + Duration::from_millis(wait_ms);
         deadline = if has_deadline { wait.min(deadline) } else { wait };
         if !seen(node, has_vote, deadline).await? {
+            if let Ok(Some(reply)) = timeout(HELLO_TIMEOUT, serving.peers.hello(id)).await {
+                let agreed = node.standing().borrow().version;
+                check_program(&format!("the new member {id}"), reply.version_max, agreed)
+                    .map_err(Status::aborted)?;
+            }
             // This code is final, so that clients do not repeat the call.
             return Err(Status::aborted(format!(
                 "member {id} was added but has no vote yet, because {}: it gets one automatically \

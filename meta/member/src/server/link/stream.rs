@@ -8,7 +8,7 @@ use codis_proto::link::v1::{Demand, Done, MemberMessage, ProxyMessage, Verdict, 
 use codis_proto::meta::v1::command::Change;
 use codis_proto::meta::v1::{Flush, ProxyRegister};
 use codis_state::restore::EPOCHS_SKIPPED;
-use codis_state::version;
+use codis_state::version::check_program;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tonic::{Status, Streaming};
@@ -159,7 +159,7 @@ impl Stream {
                         }
                         // It may have registered just before the version rose.
                         let agreed = self.links.node.standing().borrow().version;
-                        if let Err(why) = version::check_program("the proxy", self.protocol, agreed) {
+                        if let Err(why) = check_program("the proxy", self.protocol, agreed) {
                             return End::With(Status::failed_precondition(why));
                         }
                         self.at = Some(epoch);
