@@ -133,19 +133,14 @@ impl Report {
         }
     }
 
-    fn cluster_version(&self) -> u64 {
-        self.status["upgrade"]["cluster_version"].as_u64().unwrap_or(1)
-    }
-
     pub fn epoch(&self) -> u64 {
         self.status["epoch"].as_u64().expect("an epoch")
     }
 
-    /// How many epochs can begin because everything is restarted. From cluster version 4 on, the
-    /// topology has the run id of each master. The rise of the version may begin one more.
+    /// How many epochs can begin because everything is restarted: one for the run id of each
+    /// master, and one for the rise of the version.
     pub fn epochs_of_restart(&self) -> u64 {
-        let masters = if self.cluster_version() >= 4 { self.groups().len() as u64 } else { 0 };
-        masters + 1
+        self.groups().len() as u64 + 1
     }
 
     /// Whether a move, a promotion, a sync or a change of rules is under way.

@@ -148,6 +148,9 @@ export async function callMember(page, method, body) {
   assert.equal(refusal, '', method);
 }
 
+/** Makes one of the changes in command.proto. */
+export const makeChange = (page, command) => callMember(page, 'Change', { command });
+
 export const launchBrowser = () => chromium.launch({
   executablePath: browserPath,
   // Chromium's sandbox does not work for root.

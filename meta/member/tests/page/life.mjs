@@ -10,8 +10,8 @@ import { dirname, join } from 'node:path';
 import { rootCertificates } from 'node:tls';
 
 import {
-  callMember, dialog, eventually, folder, freePort, go, keepsNobodyOut, listens, loadtest, open,
-  press, slotsOn, start, step, told,
+  callMember, dialog, eventually, folder, freePort, go, keepsNobodyOut, listens, loadtest,
+  makeChange, open, press, slotsOn, start, step, told,
 } from './harness.mjs';
 
 const [PASSWORD, VIEWER_PASSWORD] = ['for-operators', 'for-viewers'];
@@ -141,7 +141,7 @@ async function scaleOut({ page, servers: [, , c, d] }) {
   await keepsNobodyOut(page, 'the plan of a shape');
   assert.equal(await send(d.address, 'EXISTS old'), ':1', 'a plan deletes nothing');
   // The topology changes, and the plan stays the same.
-  await callMember(page, 'OfflineSlots', { beg: 0, end: 0 });
+  await makeChange(page, { slots_offline: { slots: { first: 0, last: 0 } } });
   await callMember(page, 'AssignSlots', { beg: 0, end: 0, gid: 1 });
   await submit(page, 'The plan', {}, 'Carry out');
   await serversOf(page, 2);
@@ -150,7 +150,7 @@ async function scaleOut({ page, servers: [, , c, d] }) {
   await press(page.locator('#goal'), 'Stop…');
   await submit(page, 'Stop the change of shape', {}, 'Stop');
   await gone(page.locator('#goal'));
-  await callMember(page, 'CancelSlots', { beg: 0, end: 1023 });
+  await makeChange(page, { slot_action_cancel: { slots: { first: 0, last: 1023 } } });
   await setting(page, { migration_disabled: 'false' });
 }
 
@@ -158,7 +158,7 @@ async function rebalance({ page, proxy }) {
   await go(page, 'Slots');
   await page.getByText('No slots are moving').waitFor();
   // None of the keys is in these slots.
-  await callMember(page, 'OfflineSlots', { beg: 0, end: 3 });
+  await makeChange(page, { slots_offline: { slots: { first: 0, last: 3 } } });
   await press(page, 'By slots');
   const plan = page.locator('#plan[aria-busy=false]');
   await plan.getByText('Offline slots to assign (4): 0–3').waitFor();

@@ -12,7 +12,7 @@ import { dirname, join } from 'node:path';
 
 import {
   callMember, endAll, eventually, firstLine, folder, freePort, go, keepsNobodyOut, launchBrowser,
-  listens, loadtest, open, press, request, running, slotsOn, start, step, told,
+  listens, loadtest, makeChange, open, press, request, running, slotsOn, start, step, told,
 } from './harness.mjs';
 import { showKeys } from './keys.mjs';
 import { lifeOfProduct } from './life.mjs';
@@ -297,7 +297,7 @@ async function translate(browser, [member]) {
     method: 'POST', headers: { 'Content-Type': 'application/json' },
   });
   const gid = (await slots.json()).slots[7].group;
-  await callMember(page, 'OfflineSlots', { beg: 7, end: 7 });
+  await makeChange(page, { slots_offline: { slots: { first: 7, last: 7 } } });
   await warning('1 个槽位不在任何组上，第一个是 7').getByRole('button', { name: '分配' }).waitFor();
   await callMember(page, 'AssignSlots', { beg: 7, end: 7, gid });
   await page.evaluate(() => { location.hash = '#/history'; });
@@ -348,15 +348,15 @@ async function pressRemedies(page, cluster) {
       await request(used, `SET ${key} 99999:${seal}`);
     }
   };
-  await callMember(page, 'CreateGroup', { gid: 9 });
+  await makeChange(page, { group_create: { group: 9 } });
   await callMember(page, 'AddServer', { gid: 9, addr: used });
   await leaveMarks();
   await go(page, 'Overview');
   await press(warning('99999'), 'Take over…');
   await press(dialog(`Take over ${used}`), 'Take over');
   await warning('99999').waitFor({ state: 'detached' });
-  await callMember(page, 'RemoveServer', { gid: 9, addr: used });
-  await callMember(page, 'RemoveGroup', { gid: 9 });
+  await makeChange(page, { server_remove: { group: 9, address: used } });
+  await makeChange(page, { group_remove: { group: 9 } });
   await request(used, 'FLUSHALL');
   await leaveMarks();
   await go(page, 'Groups');

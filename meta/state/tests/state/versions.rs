@@ -260,6 +260,8 @@ fn the_upgrade_drops_removed_settings_with_one_line_each_and_brings_todays_defau
         [
             "compatibility = \"0.4\" is skipped, because this setting has been removed",
             "migration_batch_time = \"1ms\" is skipped, because this setting has been removed",
+            "failover_busy_wait changes from 30s to 10s, which is its default now",
+            "script_keys changes from report to refuse, which is its default now",
         ]
     );
     group.raise().unwrap();
