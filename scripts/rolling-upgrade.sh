@@ -262,6 +262,11 @@ seq $keys | sed 's/.*/GET key:&/' | through 7702 | cmp - <(seq $keys) || fail "k
 [ "$(through 7701 STRLEN '{x}large')" = 3000003 ] || fail "the large key is not whole"
 [ -z "$(through 7701 KEYS '*__codis*')" ] || fail "clients see reserved keys"
 format=$(status_has .upgrade.cluster_version)
+sed -e 's/7603"$/7604"/; s/member3/member4/' -e "s/\"]$/\", \"4@$host:7604\"]/" member3.toml >4.toml
+start member4 "$old/codis-meta" --ncpu=1 -c 4.toml
+await grep "meta add" member4.log
+refusal=$("$new/codis-admin" meta add --id 4 --addr "$host:7604" --wait 2 2>&1) || true
+[[ $refusal == *"start it with release"* ]] || fail "an old member is not refused: $refusal"
 stop member3
 if timeout 20 "$old/codis-meta" -c member3.toml 2>&1 | tee refusal.log >/dev/null ||
     ! grep -q "format $format" refusal.log; then

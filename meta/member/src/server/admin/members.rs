@@ -20,8 +20,9 @@ use codis_raft::{self as raft, Change, Refusal, Role};
 /// How long a membership change may take if the caller sets no limit.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a new member without a vote may take to name its release.
-const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a new member without a vote may take to name its release. One that is refused answers
+/// only after it has given up on reading from the leader.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long it may take to record a change of the members in the history.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
