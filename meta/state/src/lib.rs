@@ -84,7 +84,7 @@ pub struct State {
     /// Under cluster version 1: the same log as a member of version 2 reads it. See
     /// [`migration`].
     as_v2: Option<Box<State>>,
-    undone: Vec<migration::UndoneMove>,
+    undone: std::collections::BTreeMap<u32, u32>,
     /// After this epoch, only users have changed. It is not stored, so members may differ.
     epoch_before_users: u64,
 }
@@ -108,7 +108,7 @@ impl State {
     fn of(mut data: pb::State) -> Self {
         let retries = Retries::from_list(std::mem::take(&mut data.remembered));
         let topology = topology::of(&data);
-        let (epoch_before_users, undone) = (data.epoch, Vec::new());
+        let (epoch_before_users, undone) = (data.epoch, Default::default());
         let mut state = Self { data, topology, retries, as_v2: None, undone, epoch_before_users };
         state.as_v2 = state.read_as_v2();
         state

@@ -126,8 +126,8 @@ pub(crate) fn make(
     change: &Change,
 ) -> Result<u64, Refusal> {
     let (before, version) = (data.version, of_command(data, command));
-    if let Change::VersionRaise(_) = change {
-        return migration::raise(data, version).map(|()| 0);
+    if let Change::VersionRaise(raise) = change {
+        return migration::raise(data, raise, version).map(|()| 0);
     }
     data.version = version;
     let made = migration::make(data, change, command.time_unix_ms);
@@ -165,6 +165,9 @@ impl State {
         if let Some(Change::ProxyRegister(register)) = &command.change {
             // The rules of the previous version would accept it.
             check_proxy(register, self.data.version)?;
+        }
+        if let Some(Change::VersionRaise(raise)) = &mut command.change {
+            raise.undone_moves = self.undone_moves();
         }
         if let Some(change) = &mut command.change {
             migration::reasons::write(command.version, change);

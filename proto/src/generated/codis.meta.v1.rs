@@ -149,6 +149,10 @@ pub struct State {
         ::prost::alloc::string::String,
         Maintenance,
     >,
+    /// The slots whose moves release 0.2 has undone, each with the group that their keys had moved to,
+    /// until the slot is there again. Since cluster version 7.
+    #[prost(btree_map = "uint32, uint32", tag = "43")]
+    pub undone_moves: ::prost::alloc::collections::BTreeMap<u32, u32>,
 }
 /// A machine that may be stopped. It lists its processes, because a later leader cannot ask them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3155,8 +3159,12 @@ pub struct HourPassed {
 }
 /// Raises the cluster version to that of the command. The leader proposes it when every member and
 /// every proxy supports that version.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct VersionRaise {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VersionRaise {
+    /// As in State. The proposer has found them in its log, which other members may no longer have.
+    #[prost(btree_map = "uint32, uint32", tag = "1")]
+    pub undone_moves: ::prost::alloc::collections::BTreeMap<u32, u32>,
+}
 /// Restores a backup into a group that is still empty: see docs/internals/replicated-state.md.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StateRestore {

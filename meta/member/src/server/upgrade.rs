@@ -83,7 +83,7 @@ impl Job for Raise {
             is_due && left.members.is_empty() && left.proxies.is_empty() && left.groups.is_empty()
         });
         if is_ready.await == Ok(true) {
-            node.step(Change::VersionRaise(pb::VersionRaise {})).await?;
+            node.step(Change::VersionRaise(pb::VersionRaise::default())).await?;
             tracing::info!("the upgrade is complete: the cluster version is {VERSION}");
         }
         Ok(Wake::after(CHECK_INTERVAL))

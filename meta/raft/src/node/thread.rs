@@ -210,7 +210,7 @@ impl<S: LogStore> Thread<S> {
         if !is_due || self.migration.is_some() {
             return;
         }
-        let change = Some(pb::command::Change::VersionRaise(pb::VersionRaise {}));
+        let change = Some(pb::command::Change::VersionRaise(pb::VersionRaise::default()));
         let mut command = pb::Command { change, time_unix_ms: unix_ms(), ..Default::default() };
         // After a failure, the next turn tries again.
         if state.stamp(&mut command).is_ok() {

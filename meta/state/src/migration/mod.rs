@@ -25,7 +25,6 @@ use pb::command::Change;
 use crate::refusal::Refusal;
 use crate::version::{self, V1, V2, V3, V4, V5, V6, V7, VERSION};
 use crate::{State, changes, losses, placement_rules};
-pub use v2::UndoneMove;
 
 /// Makes a change by the rules of the state's version. Returns the id of the proxy that registered.
 pub(crate) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u64, Refusal> {
@@ -34,14 +33,23 @@ pub(crate) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
     commands::remove_later_fields(data.version, &mut change);
     // Also under today's version: the proposer may not have known that the version has risen.
     reasons::read(&mut change);
-    match data.version {
+    let proxy_id = match data.version {
         V1 => v1::make(data, &change, now),
         _ => changes::make(data, &change, now),
-    }
+    }?;
+    data.undone_moves = v2::unrepaired(data, &data.undone_moves);
+    Ok(proxy_id)
 }
 
 /// Raises the version of the state.
-pub(crate) fn raise(data: &mut pb::State, version: u32) -> Result<(), Refusal> {
+pub(crate) fn raise(
+    data: &mut pb::State,
+    change: &pb::VersionRaise,
+    version: u32,
+) -> Result<(), Refusal> {
+    if data.version < V7 && version >= V7 {
+        data.undone_moves = v2::unrepaired(data, &change.undone_moves);
+    }
     match data.version {
         V1 if version >= V7 => v1::roll_back_moves_at_barriers(data),
         V1 if version > V1 => v1::refuse_barriers(data)?,

@@ -8,22 +8,14 @@
 //!   version 1 keeps that reading beside its own, and takes it over at the first entry that only
 //!   that release can have written.
 
+use std::collections::BTreeMap;
+
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
 
 use super::{as_read, v1_fields};
-use crate::version::{V1, V2};
+use crate::version::{V1, V2, V7};
 use crate::{State, actions, invariants};
-
-/// A move that the release of version 1 had begun or finished, and that of version 2 has forgotten.
-/// Both groups may have valid keys of the slot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UndoneMove {
-    /// The slot.
-    pub slot: u32,
-    /// The group that the keys had moved to.
-    pub moved_to: u32,
-}
 
 impl State {
     /// What the release of version 2 makes of a snapshot of this state. `None` unless this is of
@@ -57,21 +49,31 @@ impl State {
         }
     }
 
-    /// The moves that the release of version 2 forgot when it opened this log. They are known only
-    /// to the process that has migrated the log.
+    /// The moves that the release of version 1 had begun or finished, and that of version 2 has
+    /// forgotten: the group that the keys of each slot had moved to. Both groups may have valid
+    /// keys until the slot is there again.
     #[must_use]
-    pub fn undone_moves(&self) -> &[UndoneMove] {
-        &self.undone
+    pub fn undone_moves(&self) -> BTreeMap<u32, u32> {
+        // Earlier versions cannot store them, so only the log shows them.
+        let known = if self.data.version < V7 { &self.undone } else { &self.data.undone_moves };
+        unrepaired(&self.data, known)
     }
 }
 
-fn undone(v1: &pb::State, v2: &pb::State) -> Vec<UndoneMove> {
+/// Those of the undone `moves` whose slots are not on their targets.
+pub(crate) fn unrepaired(data: &pb::State, moves: &BTreeMap<u32, u32>) -> BTreeMap<u32, u32> {
+    let is_open =
+        |(slot, to): &(u32, u32)| data.slots.get(*slot as usize).is_some_and(|it| it.group != *to);
+    moves.iter().map(|(slot, to)| (*slot, *to)).filter(is_open).collect()
+}
+
+fn undone(v1: &pb::State, v2: &pb::State) -> BTreeMap<u32, u32> {
     let one = |(slot, (was, is)): (u32, (&pb::Slot, &pb::Slot))| {
         let moved_to = match (&was.action, actions::migrating_since(was)) {
             (Some(action), Some(_)) => action.target,
             _ => was.group,
         };
-        (moved_to != is.group && moved_to != 0).then_some(UndoneMove { slot, moved_to })
+        (moved_to != is.group && moved_to != 0).then_some((slot, moved_to))
     };
     (0..).zip(v1.slots.iter().zip(&v2.slots)).filter_map(one).collect()
 }

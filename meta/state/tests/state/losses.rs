@@ -121,7 +121,7 @@ fn a_loss_of_version_4_joins_the_list_and_still_expires() {
     }
     apply(&mut cluster, restarted(1, "a", 5, false));
     assert_eq!((ids(&cluster), cluster.group(1).losses.len()), (vec![0], 1));
-    cluster.ok(Change::VersionRaise(pb::VersionRaise {}));
+    cluster.ok(Change::VersionRaise(pb::VersionRaise::default()));
     assert_eq!(ids(&cluster), [1]);
     pass_two_days(&mut cluster);
     assert!(ids(&cluster).is_empty());

@@ -65,7 +65,7 @@ fn the_log_of_each_release_gives_the_bytes_that_the_release_gave() {
 
 #[test]
 fn raising_the_version_changes_no_route_and_only_the_defaults() {
-    let change = Some(Change::VersionRaise(pb::VersionRaise {}));
+    let change = Some(Change::VersionRaise(pb::VersionRaise::default()));
     let raise = pb::Command { version: VERSION, change, ..Default::default() };
     for path in logs() {
         let (mut seen, mut raised) = (0, 0);

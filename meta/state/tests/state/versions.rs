@@ -2,7 +2,6 @@
 
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
-use codis_state::migration::UndoneMove;
 use codis_state::migration::settings::groups_that_need_outside_replicas;
 use codis_state::settings::{self, Setting};
 use codis_state::version::{PREVIOUS, V1, V2, V3, V4};
@@ -67,7 +66,7 @@ impl Group {
     }
 
     fn raise(&mut self) -> Result<u64, Code> {
-        self.newest(Change::VersionRaise(pb::VersionRaise {}))
+        self.newest(Change::VersionRaise(pb::VersionRaise::default()))
     }
 
     fn apply(&mut self, command: &pb::Command) -> Result<u64, Code> {
@@ -199,7 +198,7 @@ fn the_migration_queues_a_move_at_its_barrier_again_because_it_has_copied_no_key
     let mut old = Group::of_v1();
     old.old(action(0, 0, 2)).unwrap();
     old.old(step(&[0], Step::Prepare, 0, "")).unwrap();
-    let raise = command(Change::VersionRaise(pb::VersionRaise {}));
+    let raise = command(Change::VersionRaise(pb::VersionRaise::default()));
     assert_eq!(old.apply(&pb::Command { version: PREVIOUS, ..raise }), Err(Code::SlotBusy));
     old.raise().unwrap();
     let slot = &old.state.data().slots[0];
@@ -239,8 +238,18 @@ fn a_log_that_the_second_release_has_continued_is_read_as_that_release_read_it()
     assert_eq!((old.state.version(), old.state.data().slots[0].group), (V1, 2));
     old.old(seen(&[("a:1", "run")])).unwrap();
     assert_eq!((old.state.version(), old.state.data().slots[0].group), (V2, 1));
-    let undone = [0, 1].map(|slot| UndoneMove { slot, moved_to: 2 });
-    assert_eq!(old.state.undone_moves(), undone);
+    assert_eq!(old.state.undone_moves(), [(0, 2), (1, 2)].into());
+
+    // The snapshot after the migration has them, until a slot is on its target again.
+    old.raise().unwrap();
+    old.state = State::from_snapshot(&old.state.snapshot()).unwrap();
+    assert_eq!(old.state.undone_moves(), [(0, 2), (1, 2)].into());
+    old.newest(cancel(0, 1023)).unwrap();
+    for group in [2, 1] {
+        old.newest(offline(0, 0)).unwrap();
+        old.newest(assign(0, 0, group)).unwrap();
+        assert_eq!(old.state.undone_moves(), [(1, 2)].into());
+    }
 }
 
 #[test]
@@ -253,7 +262,7 @@ fn the_upgrade_drops_removed_settings_with_one_line_each_and_brings_todays_defau
             .map(|setting| settings::text(group.state.data(), setting).to_owned())
     };
     assert_eq!(values(&group), ["5s", "30s", "report"]);
-    let raise = command(Change::VersionRaise(pb::VersionRaise {}));
+    let raise = command(Change::VersionRaise(pb::VersionRaise::default()));
     let notes = group.state.migration_notes(&pb::Command { version: VERSION, ..raise });
     assert_eq!(
         notes,

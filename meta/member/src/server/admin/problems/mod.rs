@@ -16,7 +16,6 @@ use codis_problems::{Code, Effect, Problem, Reason, Severity, problem, role};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{is_serving, remarks};
-use codis_state::migration::UndoneMove;
 use codis_state::{State, actions, identity, ranges, reasons};
 use pb::Presence;
 
@@ -172,8 +171,7 @@ pub(super) fn of_state(state: &State) -> Vec<Problem> {
     let rules = failure.map(|reason| problem!(PlacementPending { reason }));
     let twins = identity::twins(data).into_iter().map(|twins| twins.problem());
     // The moves that release 0.2 has forgotten, until the slots are on their targets again.
-    let is_open = |undone: &&UndoneMove| data.slots[undone.slot as usize].group != undone.moved_to;
-    let slots = ranges(state.undone_moves().iter().filter(is_open).map(|undone| undone.slot));
+    let slots = ranges(state.undone_moves().into_keys());
     let undone = (!slots.is_empty()).then(|| problem!(MovesUndone { slots }));
     rules.into_iter().chain(twins).chain(undone).chain(doubts(data)).collect()
 }
