@@ -10,7 +10,7 @@ x-codis: &codis
     args: [CODIS_COMMIT]
   environment:
     CODIS_PRODUCT_AUTH: ${CODIS_AUTH:?set it to a password of your own}
-    CODIS_SESSION_AUTH: ${CODIS_SESSION_AUTH:-}
+    CODIS_SESSION_AUTH: ${CODIS_SESSION_AUTH:?set it to the password for clients}
     # For codis-admin.
     CODIS_META: meta:18080
     CODIS_AUTH: ${CODIS_AUTH}
@@ -42,7 +42,6 @@ services:
     # `docker compose up` returns when the groups exist. If they were changed by hand, the proxy starts anyway.
     depends_on:
       create: {condition: service_completed_successfully, required: false}
-    # Without CODIS_SESSION_AUTH, clients need no password: only this machine reaches the port.
     ports: ["127.0.0.1:19000:19000"]
     volumes: ["proxy:/var/lib/codis"]
     # Docker's own profile forbids io_uring, with which the proxy is fastest.

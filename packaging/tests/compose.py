@@ -23,9 +23,8 @@ def compose() -> None:
         addresses[name] = container.address
         network.publish(addresses)
         env = {
-            variable: password if value.startswith("${CODIS_AUTH") else value
+            variable: password if value.startswith("${CODIS_") else value
             for variable, value in service["environment"].items()
-            if not value.startswith("${CODIS_SESSION_AUTH")
         }
         command = service["command"]
         command = command.split() if isinstance(command, str) else command
@@ -38,6 +37,8 @@ def compose() -> None:
     healthy = (REPOSITORY / "packaging/docker/healthy").read_text()
     eventually("the proxy is healthy", lambda: proxy.run("bash", "-c", healthy).returncode == 0)
     with socket.create_connection((proxy.address, 19000), timeout=20) as link:
+        assert call(link, "GET", "fruit").startswith(b"-NOAUTH")
+        assert call(link, "AUTH", password) == b"+OK"
         assert call(link, "SET", "fruit", "apple") == b"+OK"
     assert "NOAUTH" in proxy.run("redis-cli", "-h", "server-1", "ping").stdout
     assert_off_command_lines(password)

@@ -60,7 +60,7 @@ impl Listening {
                 Some(socket) => inherited(socket, address),
                 None => listen_further(key, address)?,
             };
-            let entrance = Entrance { port, is_encrypted, is_balanced: false };
+            let entrance = Entrance { port, is_encrypted, ..Entrance::default() };
             clients.push(Listener { key, setting: address.clone(), socket, bound, entrance });
         }
         let admin = match inheritance.take("admin_addr", &config.admin_addr) {

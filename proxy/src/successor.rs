@@ -14,6 +14,7 @@
 
 use crate::member::Member;
 use crate::persisted::DataDir;
+use codis_service::command_line;
 use rustix::cmsg_space;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::{
@@ -192,7 +193,7 @@ impl Drop for Handover {
 /// Starts the program again in this process, with the same arguments. Returns only if that fails.
 #[must_use]
 pub fn start_again() -> io::Error {
-    let mut arguments = std::env::args_os();
+    let mut arguments = command_line::arguments().iter().cloned();
     let name = arguments.next().unwrap_or_default();
     match program() {
         Ok(program) => Command::new(program).arg0(name).args(arguments).env_remove(VARIABLE).exec(),
@@ -239,7 +240,7 @@ fn begin(sockets: &[Named]) -> Result<Begun, String> {
     let (stream, its_end) =
         UnixStream::pair().map_err(|error| format!("cannot create a socket: {error}"))?;
     let child = Command::new(&program)
-        .args(std::env::args_os().skip(1))
+        .args(command_line::arguments().iter().cloned().skip(1))
         .env(VARIABLE, std::process::id().to_string())
         .stdin(Stdio::from(OwnedFd::from(its_end)))
         .spawn()
@@ -255,7 +256,7 @@ fn begin(sockets: &[Named]) -> Result<Begun, String> {
 /// The program to start. After an upgrade, the name that this process was started with leads to the
 /// new release, even if it is a symbolic link.
 fn program() -> io::Result<PathBuf> {
-    let name = std::env::args_os().next().unwrap_or_default();
+    let name = command_line::arguments().iter().cloned().next().unwrap_or_default();
     if let Some(path) = find(&name, &std::env::var_os("PATH").unwrap_or_default()) {
         return Ok(path);
     }

@@ -31,11 +31,15 @@ struct Options {
     rounds: usize,
 }
 
-const ROWS: [&str; 3] =
-    ["keys per second", "from Ctrl-C to the verdict, s", "peak memory of `codis-admin`, MB"];
+const ROWS: [&str; 4] = [
+    "keys per second",
+    "from the last key until it is live, s",
+    "from Ctrl-C to the verdict, s",
+    "peak memory of `codis-admin`, MB",
+];
 
 /// Returns a figure for each of [`ROWS`].
-fn measure(cluster: &Cluster, source: &Redis, option: &str) -> [f64; 3] {
+fn measure(cluster: &Cluster, source: &Redis, option: &str) -> [f64; 4] {
     let (mut target, keys) = (cluster.proxies[0].client(), source.client().run("DBSIZE"));
     converges("the product is empty", || target.run("FLUSHALL").error().is_none());
     let folder = tempfile::tempdir().expect("a folder");
@@ -43,7 +47,7 @@ fn measure(cluster: &Cluster, source: &Redis, option: &str) -> [f64; 3] {
     let line = format!("import --from {} --state {} {option}", source.address(), state.display());
     let (began, mut import) =
         (Instant::now(), cluster.admin.spawn(&line, &folder.path().join("log")));
-    let (mut copied, mut peak) = (None, 0.0);
+    let (mut copied, mut live, mut peak) = (None, None, 0.0);
     let status = loop {
         if let Some(status) = import.ended() {
             break status;
@@ -51,15 +55,17 @@ fn measure(cluster: &Cluster, source: &Redis, option: &str) -> [f64; 3] {
         peak = peak_mb(&import).max(peak);
         if copied.is_none() && target.run("DBSIZE") == keys {
             copied = Some(began.elapsed());
-            sleep(Duration::from_millis(300));
+        }
+        if copied.is_some() && live.is_none() && import.printed().contains("live,") {
+            live = Some(began.elapsed());
             import.terminate();
         }
         sleep(Duration::from_millis(10));
     };
-    let copied =
-        copied.filter(|_| status.success()).unwrap_or_else(|| panic!("{}", import.printed()));
-    let end = began.elapsed() - copied - Duration::from_millis(300);
-    [keys.integer() as f64 / copied.as_secs_f64(), end.as_secs_f64(), peak]
+    let times = copied.zip(live).filter(|_| status.success());
+    let (copied, live) = times.unwrap_or_else(|| panic!("{}", import.printed()));
+    let [waiting, end] = [live - copied, began.elapsed() - live].map(|it| it.as_secs_f64());
+    [keys.integer() as f64 / copied.as_secs_f64(), waiting, end, peak]
 }
 
 fn main() {
@@ -79,7 +85,8 @@ fn main() {
         let round = |_| ["", "--scan"].map(|option| measure(&cluster, &source, option));
         let all = Vec::from_iter((0..rounds).map(round));
         let median = |way: usize, row: usize| median_of(all.iter().map(|it| it[way][row]));
-        columns.push([0, 1, 2].map(|row| format!("{:.1} / {:.1}", median(0, row), median(1, row))));
+        columns
+            .push([0, 1, 2, 3].map(|row| format!("{:.1} / {:.1}", median(0, row), median(1, row))));
     }
     println!("| As a replica / with `--scan` | {keys} keys | {} keys |\n|---|--:|--:|", 10 * keys);
     for (at, row) in ROWS.iter().enumerate() {

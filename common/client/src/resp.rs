@@ -141,11 +141,14 @@ impl Reader {
                     return Ok(Some(Item::Value(Value::Bytes(body))));
                 }
             },
-            b'*' => match read_length(line)? {
+            b'_' => Value::Nil,
+            // Of RESP3, client tracking needs push messages, and the map that HELLO returns.
+            b'*' | b'>' | b'%' => match read_length(line)? {
                 None => Value::Nil,
                 Some(0) => Value::Array(Vec::new()),
                 Some(_) if self.open.len() >= DEPTH_MAX => return Err(Garbled),
                 Some(count) => {
+                    let count = if *kind == b'%' { count.saturating_mul(2) } else { count };
                     self.used = self.with((count as u64).saturating_mul(ITEM_BYTES))?;
                     *at = after;
                     self.open.push((count, Vec::new()));

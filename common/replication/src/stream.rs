@@ -201,6 +201,21 @@ impl CommandStream {
         self.buffer.len() - self.start
     }
 
+    /// Whether the incomplete command at the end has a damaged length, and was not merely cut off:
+    /// its last argument has the start of another command in it, or is longer than the limit.
+    #[must_use]
+    pub fn hides_commands(&self) -> bool {
+        let rest = &self.buffer[self.start + self.position..];
+        let begins_command = |line: &[u8]| {
+            let digits = line.iter().skip(1).take_while(|byte| byte.is_ascii_digit()).count();
+            line.starts_with(b"*") && digits > 0 && line[1 + digits..].starts_with(b"\r\n$")
+        };
+        let mut line_ends = rest.windows(2).enumerate().filter(|(_, pair)| pair == b"\r\n");
+        // The first line is the argument's length, after which a value may begin like a command.
+        line_ends.next();
+        self.skipping > 0 || line_ends.any(|(at, _)| begins_command(&rest[at + 2..]))
+    }
+
     /// Adds data from the master. Take all commands before you add more, or the buffer grows.
     pub fn feed(&mut self, mut bytes: &[u8]) {
         self.received += bytes.len() as u64;

@@ -1,9 +1,9 @@
 //! What the programs' command lines have in common.
 
-use crate::address;
 use crate::config::{ConfigError, Period, Secret, UnitError};
+use crate::{address, command_line};
 use clap::builder::styling::{AnsiColor, Styles};
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::time::Duration;
 
 /// Colours of the help text, if the terminal supports them.
@@ -13,15 +13,23 @@ pub const STYLES: Styles = Styles::styled()
     .literal(AnsiColor::Cyan.on_default())
     .placeholder(AnsiColor::Cyan.on_default());
 
-/// Parses the command line, or ends the process with an error that repeats no URL.
+/// Parses the command line, or ends the process with an error that repeats no URL. Other users
+/// no longer see its passwords afterwards.
 #[must_use]
 pub fn parse<Cli: clap::Parser>() -> Cli {
-    parse_from(std::env::args_os().collect())
+    parse_from(command_line::arguments().to_vec())
 }
 
 /// The same for these arguments, of which the first is the program.
 #[must_use]
 pub fn parse_from<Cli: clap::Parser>(args: Vec<std::ffi::OsString>) -> Cli {
+    if let Err(error) = command_line::hide_passwords() {
+        let text = format!(
+            "cannot hide the passwords of the command line from other users: {error}. Give them in \
+             a file or in the environment\n"
+        );
+        clap::Error::raw(ErrorKind::Io, text).exit();
+    }
     Cli::try_parse_from(args).unwrap_or_else(|error| without_passwords(error).exit())
 }
 

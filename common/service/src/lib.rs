@@ -6,6 +6,7 @@
 pub mod address;
 pub mod backoff;
 pub mod clock;
+pub mod command_line;
 #[cfg(feature = "http")]
 pub mod compat;
 pub mod config;
@@ -25,6 +26,7 @@ pub mod pages;
 pub mod panics;
 pub mod pem;
 pub mod pidfile;
+pub mod private_file;
 pub mod process;
 pub mod protected;
 pub mod release;

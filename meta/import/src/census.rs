@@ -1,37 +1,17 @@
-//! What the target's servers report at the start and at the end of an import, and how much must be
-//! compared as a result.
+//! What the target's servers report at the start and at the end of an import.
 
-use crate::compare::Depth;
 use crate::lane::Lane;
 use crate::{ImportError, Result};
 use codis_client::Value;
-use codis_conventions::info::{Info, fields, keyspace, part};
+use codis_conventions::info::{Info, field, fields, keyspace, part};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys of a database.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Count {
-    pub(crate) keys: u64,
-    /// How many of them have a time to live.
-    pub(crate) expiring: u64,
+struct Count {
+    keys: u64,
 }
-
-impl Count {
-    /// From a line of `INFO keyspace`.
-    pub(crate) fn parse(counts: &str) -> Self {
-        let number = |name| part(counts, name).and_then(|it| it.parse().ok()).unwrap_or(0);
-        Self { keys: number("keys"), expiring: number("expires") }
-    }
-
-    pub(crate) fn add(&mut self, more: Self) {
-        self.keys += more.keys;
-        self.expiring += more.expiring;
-    }
-}
-
-/// The keys of each database of the target.
-pub(crate) type Counts = BTreeMap<u64, Count>;
 
 /// The state of the target at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,14 +20,15 @@ pub(crate) struct Census {
     masters: BTreeSet<String>,
     evicted: u64,
     expired: u64,
-    counts: Counts,
+    counts: BTreeMap<u64, Count>,
 }
 
-/// How much must be compared, and why more than a sample.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Doubt {
-    pub(crate) depth: Depth,
-    pub(crate) why: String,
+/// The databases with keys in the reply to INFO. `None` if it may leave some out: hosted services
+/// shorten INFO, and a proxy lacks the figures of a silent master.
+pub(crate) fn listed_databases(info: &str) -> Option<Vec<u64>> {
+    let is_whole =
+        info.contains("# Keyspace") && field(info, "masters_silent").is_none_or(|it| it == "0");
+    is_whole.then(|| keyspace(info).map(|(database, _)| database).collect())
 }
 
 impl Census {
@@ -103,9 +84,7 @@ impl Census {
         self.masters.insert(format!("{} {former}", process.run_id?));
         self.evicted += stats.evicted_keys?;
         self.expired += stats.expired_keys?;
-        for (database, counts) in keyspace(info) {
-            self.counts.entry(database).or_default().add(Count::parse(counts));
-        }
+        self.counts.extend(listed_databases(info)?.into_iter().map(|it| (it, Count::default())));
         Some(())
     }
 
@@ -117,8 +96,12 @@ impl Census {
         self.masters.len() == 1
     }
 
+    pub(crate) fn has_masters_of(&self, other: &Self) -> bool {
+        self.masters == other.masters
+    }
+
     /// Why keys that were written since `before` may be lost or changed.
-    pub(crate) fn losses(before: Option<&Self>, now: Option<&Self>) -> Option<Doubt> {
+    pub(crate) fn losses(before: Option<&Self>, now: Option<&Self>) -> Option<String> {
         let why = match before.zip(now) {
             None => "it is unknown what the target's servers did during the import".to_owned(),
             Some((before, now)) if before.masters != now.masters => {
@@ -133,32 +116,7 @@ impl Census {
             }
             Some(_) => return None,
         };
-        Some(Doubt { depth: Depth::Values, why })
-    }
-
-    /// Why keys may be missing, if the target has not gained the `copied` keys since `before`.
-    pub(crate) fn shortfall(&self, before: &Self, copied: &Counts) -> Option<Doubt> {
-        let expired = self.expired.saturating_sub(before.expired);
-        copied.iter().find_map(|(database, copied)| {
-            let of = |census: &Self| census.counts.get(database).copied().unwrap_or_default();
-            let (mut expected, now) = (of(before), of(self));
-            expected.add(*copied);
-            let lasting = |count: Count| count.keys.saturating_sub(count.expiring);
-            // Servers count a key until they have noticed its expiry: up to a tenth of such keys.
-            let slack = expired.min(expected.expiring / 10);
-            let fits = lasting(now) == lasting(expected)
-                && now.expiring.abs_diff(expected.expiring) <= slack;
-            let (keys, wanted) = (now.keys, expected.keys);
-            let why = match of(before).keys {
-                0 => format!(
-                    "database {database} of the target has {keys} keys, and {wanted} were expected"
-                ),
-                _ => format!(
-                    "database {database} of the target had keys before, so its count proves nothing"
-                ),
-            };
-            (!fits).then_some(Doubt { depth: Depth::Keys, why })
-        })
+        Some(why)
     }
 }
 
@@ -168,7 +126,9 @@ mod tests {
 
     fn census(info: &str) -> Census {
         let mut census = Census::default();
-        census.add(&info.replace(' ', "\r\n")).expect("it has all fields");
+        census
+            .add(&format!("# Keyspace\r\n{}", info.replace(' ', "\r\n")))
+            .expect("it has all fields");
         census
     }
 
@@ -185,24 +145,25 @@ mod tests {
     }
 
     #[test]
-    fn only_a_target_that_has_gained_every_key_undisturbed_is_sampled() {
-        let before = census("run_id:a evicted_keys:5 expired_keys:7 db0:keys=10,expires=0");
-        let copied = [(0, Count { keys: 200, expiring: 100 })].into();
-        for (server, keys, depth) in [
-            ("run_id:a evicted_keys:5 expired_keys:7", "210,expires=100", None),
-            ("run_id:a evicted_keys:5 expired_keys:10", "207,expires=97", None),
-            ("run_id:a evicted_keys:5 expired_keys:9", "207,expires=97", Some(Depth::Keys)),
-            ("run_id:a evicted_keys:5 expired_keys:99", "199,expires=89", Some(Depth::Keys)),
-            ("run_id:a evicted_keys:5 expired_keys:99", "209,expires=100", Some(Depth::Keys)),
-            ("run_id:a evicted_keys:6 expired_keys:7", "210,expires=100", Some(Depth::Values)),
-            ("run_id:a evicted_keys:0 expired_keys:7", "210,expires=100", Some(Depth::Values)),
-            ("run_id:b evicted_keys:5 expired_keys:7", "210,expires=100", Some(Depth::Values)),
+    fn evictions_and_another_master_may_have_lost_keys() {
+        let before = census("run_id:a evicted_keys:5 expired_keys:7");
+        for (server, may_have_lost) in [
+            ("run_id:a evicted_keys:5 expired_keys:99", false),
+            ("run_id:a evicted_keys:6 expired_keys:7", true),
+            ("run_id:a evicted_keys:0 expired_keys:7", true),
+            ("run_id:b evicted_keys:5 expired_keys:7", true),
         ] {
-            let now = census(&format!("{server} db0:keys={keys}"));
-            let doubt =
-                Census::losses(Some(&before), Some(&now)).or(now.shortfall(&before, &copied));
-            assert_eq!(doubt.map(|doubt| doubt.depth), depth, "{server} {keys}");
+            let losses = Census::losses(Some(&before), Some(&census(server)));
+            assert_eq!(losses.is_some(), may_have_lost, "{server}");
         }
         assert!(Census::losses(None, Some(&before)).is_some());
+    }
+
+    #[test]
+    fn a_target_that_does_not_list_its_databases_is_not_known_to_be_empty() {
+        assert_eq!(listed_databases("# Keyspace\r\ndb3:keys=1\r\n"), Some(vec![3]));
+        assert_eq!(listed_databases("# Keyspace\r\n"), Some(Vec::new()));
+        assert_eq!(listed_databases("run_id:a\r\n"), None);
+        assert_eq!(listed_databases("masters_silent:1\r\n# Keyspace\r\n"), None);
     }
 }

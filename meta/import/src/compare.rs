@@ -28,27 +28,19 @@ pub struct Differences {
     pub count: u64,
     /// A message for each difference, or only for the first ones if there are many.
     pub named: Vec<String>,
+    /// How many of the keys only the target has.
+    #[serde(skip)]
+    pub(crate) extra: u64,
 }
 
 impl Differences {
     pub(crate) fn add(&mut self, database: u64, key: &[u8], how: &str) {
         self.count += 1;
+        self.extra += u64::from(how == EXTRA);
         if self.named.len() < NAMED_MAX {
             self.named.push(format!("key '{}' of database {database} {how}", key.escape_ascii()));
         }
     }
-}
-
-/// How much a comparison covers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Depth {
-    /// The values of some keys.
-    Sample,
-    /// Also whether every key exists.
-    Keys,
-    /// The values of all keys.
-    Values,
 }
 
 /// What a key of the target should be.
@@ -90,10 +82,6 @@ impl Summary {
         self.digester.feed(bytes);
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        self.wanted.bytes
-    }
-
     pub(crate) fn finish(self) -> Wanted {
         let is_large = large::is_large(self.kind, self.wanted.bytes);
         Wanted { digest: Some(self.digester.finish()), is_large, ..self.wanted }
@@ -113,11 +101,6 @@ impl Wanted {
             horizon_ms: 0,
             skew_ms: 0,
         }
-    }
-
-    /// A key of which only the existence is checked.
-    pub(crate) fn any(name: &[u8], expires_at_ms: Option<u64>) -> Self {
-        Self { digest: Some(Digest::default()), expires_at_ms, ..Self::absent(name) }
     }
 
     /// An item that is compared at once.
@@ -140,11 +123,6 @@ impl Wanted {
         Self { skew_ms, ..self }
     }
 
-    /// Whether a difference of its value would count. See [`Self::other_value`] for `is_strict`.
-    pub(crate) fn has_value(&self, is_strict: bool) -> bool {
-        self.bytes > 0 && self.digest.is_some_and(|digest| is_strict || !digest.is_opaque)
-    }
-
     /// Whether the target may have deleted it by now.
     fn may_be_gone(&self) -> bool {
         self.digest.is_none_or(|digest| digest.collection.is_some() && digest.count == 0)
@@ -155,15 +133,13 @@ impl Wanted {
         now_ms().saturating_add_signed(self.skew_ms)
     }
 
-    /// How the target's value differs. `is_strict` says whether another encoding of unknown
-    /// contents counts.
-    fn other_value(&self, theirs: Option<Digest>, is_strict: bool) -> Option<&'static str> {
+    /// How the target's value differs.
+    fn other_value(&self, theirs: Option<Digest>) -> Option<&'static str> {
         let counted =
             |it: Digest| if self.has_deliveries { it } else { Digest { deliveries: 0, ..it } };
         match (self.digest.map(counted), theirs.map(counted)) {
             (None, _) => Some(EXTRA),
             (Some(ours), Some(theirs)) if ours == theirs => None,
-            (Some(ours), Some(theirs)) if ours.is_opaque && theirs.is_opaque && !is_strict => None,
             (Some(ours), Some(theirs))
                 if ours == Digest { field_times: ours.field_times, ..theirs } =>
             {
@@ -196,7 +172,6 @@ pub(crate) async fn compare(
     lane: &mut Lane,
     database: u64,
     keys: Vec<Wanted>,
-    is_strict: bool,
 ) -> Result<Vec<Different>> {
     let in_pieces = |key: &Wanted| key.digest.and_then(|it| it.collection).filter(|_| key.is_large);
     let mut questions = Pipeline::default();
@@ -235,9 +210,7 @@ pub(crate) async fn compare(
                     }),
                 };
                 // A large key may have expired while it was read.
-                key.other_value(theirs, is_strict)
-                    .filter(|_| !(key.is_large && key.may_be_gone()))
-                    .or(expiry)
+                key.other_value(theirs).filter(|_| !(key.is_large && key.may_be_gone())).or(expiry)
             }
         };
         different.extend(how.map(|how| (key.name, how)));

@@ -2,6 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::origin::Origin;
+use crate::product::Product;
 use crate::server::Server;
 use crate::wire;
 use crate::{ImportError, Result};
@@ -42,26 +43,39 @@ pub async fn discover(named: Vec<Server>) -> Result<Vec<Server>> {
 }
 
 /// The servers to write to: the named ones, or the masters of a Redis Cluster. Checks that one
-/// accepts connections, because a running import would retry for a minute.
+/// accepts connections, because a running import would retry for a minute. If that one is a proxy,
+/// all connections must reach its product from then on.
 ///
 /// # Errors
-/// No proxy accepts a connection. The error is that of the last proxy tried.
+/// No proxy accepts a connection, or two belong to different products.
 pub async fn discover_target(proxies: Vec<Server>) -> Result<Vec<Server>> {
     let first = first_proxy(&proxies).await?;
-    let masters = async {
-        let mut socket = wire::connect(first).await?;
-        let process = Info::parse(&wire::call(&mut socket, &[b"INFO"]).await?.into_text()).process;
-        if process.is_cluster != Some(true) || process.codis_version.is_some() {
-            return Ok(None);
+    let failed = |server: &Server, error: io::Error| ImportError::Proxy {
+        address: server.address.clone(),
+        why: explained(&error),
+    };
+    let (product, masters) = examine(first).await.map_err(|error| failed(first, error))?;
+    for other in proxies.iter().filter(|it| it.address != first.address) {
+        if let (Some(product), Ok(mut socket)) = (&product, wire::connect(other).await) {
+            product.prove(&mut socket).await.map_err(|error| failed(other, error))?;
         }
-        let slots = wire::good(wire::call(&mut socket, &[b"CLUSTER", b"SLOTS"]).await?)?;
-        Cluster::new(slots, &Server { is_node: true, ..first.clone() }).map(|it| Some(it.masters))
-    };
-    let failed = |error: io::Error| ImportError::Proxy {
-        address: first.address.clone(),
-        why: error.to_string(),
-    };
-    Ok(masters.await.map_err(failed)?.unwrap_or(proxies))
+    }
+    let proven = proxies.iter().map(|it| Server { product: product.clone(), ..it.clone() });
+    Ok(masters.unwrap_or_else(|| proven.collect()))
+}
+
+/// The product of a proxy, or the masters of a node of a Redis Cluster.
+async fn examine(server: &Server) -> io::Result<(Option<Product>, Option<Vec<Server>>)> {
+    let mut socket = wire::connect(server).await?;
+    let process = Info::parse(&wire::call(&mut socket, &[b"INFO"]).await?.into_text()).process;
+    if process.codis_version.is_some() {
+        return Ok((Product::behind(&mut socket).await?, None));
+    } else if process.is_cluster != Some(true) {
+        return Ok((None, None));
+    }
+    let slots = wire::good(wire::call(&mut socket, &[b"CLUSTER", b"SLOTS"]).await?)?;
+    let cluster = Cluster::new(slots, &Server { is_node: true, ..server.clone() })?;
+    Ok((None, Some(cluster.masters)))
 }
 
 /// The first proxy that accepts a connection.
@@ -80,7 +94,7 @@ pub(crate) async fn first_proxy(proxies: &[Server]) -> Result<&Server> {
 }
 
 /// An error at the first contact, with what to do about it.
-fn explained(error: &io::Error) -> String {
+pub(crate) fn explained(error: &io::Error) -> String {
     // With TLS 1.3, a server refuses a client after the handshake.
     let text = tls::explain(error).map_or_else(|| error.to_string(), |why| format!("TLS: {why}"));
     let known = [

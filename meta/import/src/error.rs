@@ -28,6 +28,12 @@ pub enum ImportError {
         /// The error text of the proxy or the system.
         why: String,
     },
+    /// No address that the proxies announce leads to one of them.
+    #[error(
+        "no proxy of the product can be reached from this machine, so nothing was done. {0}. Give \
+         --cacert for a port with TLS, or name a proxy with --to"
+    )]
+    Unreached(String),
     /// The proxies, or the servers behind them, do not accept requests.
     #[error("the target does not accept requests: {0}")]
     Target(String),
@@ -86,8 +92,7 @@ pub enum ImportError {
     /// The source's replication backlog no longer has the writes since the link was lost.
     #[error(
         "source {address} no longer has what was written since {since}: its backlog is too small, \
-         or it has lost writes in a restart or a failover. Start again with --on-conflict replace. \
-         Then `verify` names keys that were deleted meanwhile"
+         or it has lost writes in a restart or a failover. Start again with --on-conflict replace"
     )]
     Backlog {
         /// The address of the source.
@@ -114,10 +119,10 @@ pub enum ImportError {
     },
     /// The comparison at the end has found differences.
     #[error(
-        "the target differs from the source in at least {}{}. Run it again with --on-conflict \
-         replace",
+        "the target differs from the source in at least {}{}. {}",
         count(differences.count, "key"),
-        because(cause.as_ref())
+        because(cause.as_ref()),
+        cure(differences)
     )]
     Differs {
         /// The keys.
@@ -158,6 +163,17 @@ pub enum ImportError {
         /// What is wrong with it.
         why: String,
     },
+}
+
+fn cure(differences: &Differences) -> String {
+    match differences.extra {
+        0 => "Run it again with --on-conflict replace".to_owned(),
+        extra => format!(
+            "The source lacks {extra} of them. Run it again with --exact, which deletes every key \
+             that the source lacks. If they belong to other applications, leave them out with \
+             --filter, and give --on-conflict replace"
+        ),
+    }
 }
 
 fn because(cause: Option<&String>) -> String {

@@ -32,7 +32,7 @@ impl KeyLog {
     pub(crate) fn at(path: &Path, continues: bool) -> Result<Self> {
         let folder = path.parent().unwrap_or(path).to_owned();
         let open = || {
-            let mut file = File::options()
+            let mut file = codis_service::private_file::options()
                 .read(true)
                 .write(true)
                 .create(!continues)

@@ -31,6 +31,8 @@ pub(crate) struct Lane {
     next: usize,
     wire: Option<Wire>,
     used: Instant,
+    /// Its reads only serve a comparison.
+    is_comparing: bool,
 }
 
 /// An open lane.
@@ -80,7 +82,12 @@ impl Lane {
     /// Creates a lane that starts with the proxy `first`, so that lanes are spread over all
     /// proxies.
     pub(crate) fn new(proxies: Arc<[Server]>, first: usize) -> Self {
-        Self { proxies, next: first, wire: None, used: Instant::now() }
+        Self { proxies, next: first, wire: None, used: Instant::now(), is_comparing: false }
+    }
+
+    /// Creates a lane for a comparison.
+    pub(crate) fn comparing(proxies: Arc<[Server]>) -> Self {
+        Self { is_comparing: true, ..Self::new(proxies, 0) }
     }
 
     /// Sends requests to a database, and reads their replies.
@@ -188,7 +195,10 @@ impl Lane {
         self.used = Instant::now();
         if self.wire.is_none() {
             let proxy = &self.proxies[self.next % self.proxies.len()];
-            self.wire = Some(Wire::open(proxy).await?);
+            let wire = self.wire.insert(Wire::open(proxy).await?);
+            for socket in wire.sockets.iter_mut().filter(|_| self.is_comparing) {
+                wire::spare_idle_times(socket).await?;
+            }
         }
         let Some(wire) = self.wire.as_mut().filter(|wire| wire.selected != database) else {
             return Ok(None);

@@ -18,13 +18,16 @@
 //!   [`lane`] is a connection to the proxies, or to a [`cluster`].
 //! - [`file`] reads files instead of a source.
 //! - [`reconcile`] gives the verdict. It uses the target's [`census`], and [`compare`]s keys, as
-//!   [`verify`](verify()) does.
+//!   [`verify`](verify()) does. [`background`] compares most of them earlier, and learns from
+//!   [`tracking`] which have changed since.
 //! - [`discover`](discover()) finds the masters of a Redis Cluster. [`rights`] and [`target`]
 //!   refuse an import that cannot end well. [`twemproxy`] finds the servers of a pool.
+//!   [`product`] proves which product a connection has reached.
 //! - [`own`] knows the keys that the target had before, and [`overlap`] those of other sources.
 //! - [`state`] records the progress of an import, so that another one can continue it.
 
 mod apply;
+mod background;
 mod batch;
 mod census;
 mod cluster;
@@ -43,6 +46,7 @@ mod live;
 mod origin;
 mod overlap;
 mod own;
+mod product;
 mod progress;
 mod reconcile;
 mod rights;
@@ -54,21 +58,24 @@ mod source;
 mod spool;
 mod state;
 mod target;
+mod tracking;
 mod twemproxy;
 mod verify;
 mod wire;
 mod write;
 
-pub use compare::{Depth, Differences};
+pub use compare::Differences;
 pub use discover::{discover, discover_target};
 pub use error::{ImportError, Result};
 pub use file::{Coverage, Extra, Surplus, conflicts, import_file, import_own_file};
+pub use product::{Product, reach_product};
 pub use progress::{Phase, Progress, Seen, SourceProgress, printable};
 pub use scope::{InvalidPatterns, Scope};
 pub use server::Server;
 pub use twemproxy::{Char, PoolOptions, Share, pool_servers};
 pub use verify::{Compared, verify};
 
+use background::Background;
 use census::Census;
 use expiry::Expiring;
 use key_log::KeyLog;
@@ -79,6 +86,7 @@ use overlap::Owners;
 use own::OwnKeys;
 use parking_lot::Mutex;
 use rights::Side;
+use source::Source;
 use state::{Named, Position, Skipped, State};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
@@ -117,9 +125,9 @@ pub struct Settings {
     pub state: PathBuf,
     /// Continue an earlier import.
     pub resume: bool,
-    /// Compare all data at the end, and not only as much as is in doubt.
+    /// Compare all data after the sources have stopped, instead of while they are followed.
     pub verify: bool,
-    /// Delete the target's keys that the servers lack. It needs [`OnConflict::Replace`].
+    /// Delete the target's keys that the sources lack. It needs [`OnConflict::Replace`].
     pub is_exact: bool,
     /// Read the sources with SCAN and DUMP, instead of following them as a replica.
     pub scans: bool,
@@ -161,9 +169,6 @@ impl Settings {
 pub enum Outcome {
     /// The target has all data of the sources.
     Complete,
-    /// The target has all data of the sources. It may also have keys that clients have deleted on a
-    /// source since, because its snapshot was copied more than once. [`verify()`] finds them.
-    Leftovers,
     /// Clients still write to a source. Their writes from now on are missing in the target.
     Writers,
     /// A snapshot was not copied completely.
@@ -178,7 +183,6 @@ struct Shared {
     on_conflict: OnConflict,
     folder: PathBuf,
     is_resumed: bool,
-    verifies: bool,
     is_exact: bool,
     /// The target before the first key was written; `None` if that is unknown.
     census: Option<Census>,
@@ -206,7 +210,6 @@ impl Shared {
             on_conflict: settings.on_conflict,
             folder: settings.folder.clone(),
             is_resumed: settings.resume,
-            verifies: settings.verify || settings.is_exact && state.has_leftovers,
             is_exact: settings.is_exact,
             census: state.census.clone(),
             expiring: Expiring::default(),
@@ -284,6 +287,7 @@ pub async fn import(
     let names: Vec<String> = sources.iter().map(Server::name).collect();
     let skips = settings.on_conflict == OnConflict::Skip;
     let mut state = State::at_start(&settings.state, &named, (settings.resume, skips))?;
+    state.bind(&settings.state, settings.proxies.first().and_then(|it| it.product.clone()))?;
     let mut is_live = state.is_live(&names, settings.scans);
     let skipped = match settings.resume {
         true => Skipped::load(&settings.state)?,
@@ -305,7 +309,11 @@ pub async fn import(
     }
     // A command must not build on a key that an earlier snapshot has left.
     let is_listed = state.has_begun && (is_live || !settings.is_exact);
-    let own = if is_listed { OwnKeys::load(settings)? } else { OwnKeys::scan(settings).await? };
+    let own = if is_listed {
+        OwnKeys::load(settings)?
+    } else {
+        OwnKeys::scan(settings).await?.save(settings)?
+    };
     // Saved before the first key is written.
     if !state.has_begun {
         state.census = census;
@@ -325,21 +333,22 @@ pub async fn import(
     state.write(&settings.state)?;
     let shared = Shared::new(settings, progress, (state.clone(), skipped, own));
     written.into_iter().for_each(|keys| _ = shared.written.set(keys.into()));
+    let followed = Vec::from_iter(sources.iter().cloned().map(Source::new).map(Arc::new));
     if may_overlap {
-        shared.owners.get_or_init(|| Owners::new(sources.clone(), has_begun));
+        shared.owners.get_or_init(|| Owners::new(followed.clone(), has_begun));
     }
-    let mut running = JoinSet::new();
-    for server in sources {
+    let compares_early = !settings.scans && !settings.verify;
+    shared.progress.is_comparing.store(compares_early, Relaxed);
+    let (mut running, mut background) = (JoinSet::new(), JoinSet::new());
+    for (server, source) in sources.into_iter().zip(followed.clone()) {
         let from = state.positions.get(&server.name()).cloned();
-        let number = shared.progress.add_source(&server.address);
-        running
-            .spawn(Live { shared: shared.clone(), server, number, stop: stop.clone() }.run(from));
+        let (number, stop) = (shared.progress.add_source(&server.address), stop.clone());
+        running.spawn(Live { shared: shared.clone(), server, source, number, stop }.run(from));
     }
-    let mut outcome = if state.has_leftovers && !settings.is_exact {
-        Outcome::Leftovers
-    } else {
-        Outcome::Complete
-    };
+    if compares_early {
+        background.spawn(Background::run(shared.clone(), followed));
+    }
+    let mut outcome = Outcome::Complete;
     let mut ended_sources = Vec::new();
     let mut save = tokio::time::interval(SAVE_EVERY);
     let ended = loop {
@@ -361,13 +370,16 @@ pub async fn import(
     // Saved first, because the comparison may be interrupted.
     save_state(&shared, settings)?;
     let outcome = ended?;
-    if !matches!(outcome, Outcome::Complete | Outcome::Leftovers) {
+    if outcome != Outcome::Complete {
         return Ok(outcome);
     }
     let verdict = match settings.scans {
         _ if shared.progress.has_troubles() => Ok(Outcome::Complete),
         true => scan::finish(&shared, ended_sources.into_iter().map(|it| it.0).collect()).await,
-        false => reconcile::sources(&shared, ended_sources).await.map(|()| Outcome::Complete),
+        false => {
+            let compared = background.join_next().await.and_then(|ended| ended.ok().flatten());
+            reconcile::sources(&shared, ended_sources, compared).await.map(|()| Outcome::Complete)
+        }
     };
     // Continuing would not repair a difference, so a new import may replace this one.
     shared.state.lock().is_complete = matches!(
@@ -378,7 +390,7 @@ pub async fn import(
                 | ImportError::Replaced { .. })
     );
     save_state(&shared, settings)?;
-    Ok(outcome.max(verdict?))
+    verdict
 }
 
 fn save_state(shared: &Shared, settings: &Settings) -> Result<()> {

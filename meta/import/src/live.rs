@@ -32,6 +32,8 @@ pub(crate) const QUIET: Duration = Duration::from_secs(1);
 pub(crate) struct Live {
     pub(crate) shared: Arc<Shared>,
     pub(crate) server: Server,
+    /// Where that server is after a failover.
+    pub(crate) source: Arc<Source>,
     /// Its index in the progress.
     pub(crate) number: usize,
     pub(crate) stop: watch::Receiver<bool>,
@@ -102,9 +104,7 @@ impl Live {
         let target = Target::of(&self.shared.proxies).await;
         let target = target.map_err(|error| ImportError::Target(error.to_string()))?;
         let mut origin = target.connect(&self.server).await.map_err(|why| self.failed(why))?;
-        if let Some(owners) = self.shared.owners.get() {
-            origin.source = owners.sources[self.number].clone();
-        }
+        origin.source = self.source.clone();
         if self.shared.written.get().is_some() {
             return scan::run(self, origin).await;
         }

@@ -6,7 +6,7 @@
 use crate::expiry::hash;
 use crate::origin::Origin;
 use crate::source::Source;
-use crate::{ImportError, Result, Scope, Server};
+use crate::{ImportError, Result, Scope};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -28,9 +28,8 @@ fn bit(source: usize) -> u32 {
 
 impl Owners {
     /// If an earlier import has copied keys, any source may have any key.
-    pub(crate) fn new(sources: Vec<Server>, has_begun: bool) -> Self {
+    pub(crate) fn new(sources: Vec<Arc<Source>>, has_begun: bool) -> Self {
         let known = if has_begun { u32::MAX } else { 0 };
-        let sources = sources.into_iter().map(|server| Arc::new(Source::new(server))).collect();
         Self { sources, entries: (0..ENTRIES).map(|_| known.into()).collect() }
     }
 
@@ -84,8 +83,8 @@ impl Rivals {
                 }
                 let Ok(found) = origin.exist(database, &keys).await else {
                     // It may have fewer databases than the other source.
-                    let filled = origin.counts().await;
-                    if !filled.is_ok_and(|all| all.iter().all(|(it, _)| *it != database)) {
+                    let filled = origin.databases().await;
+                    if !filled.is_ok_and(|all| !all.contains(&database)) {
                         unknown.extend(keys.iter().map(|key| (to, key.clone())));
                     }
                     continue;
@@ -110,7 +109,7 @@ pub(crate) async fn find(owners: &Owners, scope: &Scope) -> Result<()> {
     let mut rivals = Rivals::default();
     for (source, server) in owners.sources.iter().enumerate() {
         let mut origin = Origin::of(server.clone());
-        for (database, _) in origin.counts().await? {
+        for database in origin.databases().await? {
             let mut cursor = Some(b"0".to_vec());
             while let Some(at) = cursor.take() {
                 let keys;
@@ -135,12 +134,12 @@ pub(crate) async fn find(owners: &Owners, scope: &Scope) -> Result<()> {
 /// There is one, or a source does not answer.
 pub(crate) async fn find_merged(origins: &mut [Origin], scope: &Scope) -> Result<()> {
     for origin in origins {
-        let (server, filled) = (origin.source.server(), origin.counts().await?);
-        for (database, _) in &filled {
+        let (server, filled) = (origin.source.server(), origin.databases().await?);
+        for database in &filled {
             let is_merged = |other: &u64| {
                 other < database && scope.database(*other) == scope.database(*database)
             };
-            let others = Vec::from_iter(filled.iter().map(|(other, _)| *other).filter(is_merged));
+            let others = Vec::from_iter(filled.iter().copied().filter(is_merged));
             let mut cursor = (!others.is_empty()).then(|| b"0".to_vec());
             while let Some(at) = cursor.take() {
                 let mut keys;

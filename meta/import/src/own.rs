@@ -3,14 +3,19 @@
 //! RESTORE refuses to overwrite one of them. But a source may also create such a key later, and its
 //! INCR or RPUSH would build on the target's value. So the import lists them first, as hashes.
 
+use crate::census::listed_databases;
 use crate::lane::Lane;
 use crate::wire::scanned;
 use crate::{ImportError, Result, Scope, Settings};
-use codis_conventions::info::keyspace;
+use codis_service::private_file;
 use crc_fast::{CrcAlgorithm, Digest};
-use std::io::ErrorKind;
+use std::collections::BTreeSet;
+use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// Some services accept SELECT with any number.
+const PROBED_DATABASES_MAX: u64 = 1024;
 
 /// See the module documentation.
 #[derive(Debug, Default)]
@@ -34,6 +39,22 @@ fn path(settings: &Settings) -> PathBuf {
     settings.state.with_added_extension("own")
 }
 
+/// The databases with keys. If INFO does not list them, each one is asked.
+async fn databases(part: &mut Lane) -> Result<Vec<u64>> {
+    if let Some(listed) = listed_databases(&part.call(0, &[b"INFO"]).await?.into_text()) {
+        return Ok(listed);
+    }
+    let mut found = Vec::new();
+    for database in 0..PROBED_DATABASES_MAX {
+        let size = match part.call(database, &[b"DBSIZE"]).await {
+            Err(ImportError::Database { .. }) if database > 0 => break,
+            size => ImportError::of_target(size?)?,
+        };
+        found.extend((size.integer() != Some(0)).then_some(database));
+    }
+    Ok(found)
+}
+
 /// Lists the target's keys that are in the scope. A key may come twice.
 pub(crate) struct TargetScan<'a> {
     scope: &'a Scope,
@@ -46,9 +67,7 @@ impl<'a> TargetScan<'a> {
     pub(crate) async fn new(lane: &mut Lane, scope: &'a Scope) -> Result<Self> {
         let mut left = Vec::new();
         for mut part in lane.parts().await? {
-            let info =
-                ImportError::of_target(part.call(0, &[b"INFO", b"keyspace"]).await?)?.into_text();
-            let mut databases: Vec<u64> = keyspace(&info).map(|(database, _)| database).collect();
+            let mut databases = databases(&mut part).await?;
             databases.retain(|database| !scope.sources_of(*database).is_empty());
             databases.reverse();
             left.push((part, databases));
@@ -59,6 +78,11 @@ impl<'a> TargetScan<'a> {
     /// Leaves out the databases for which `is_wanted` is false. It must come before the first keys.
     pub(crate) fn retain(&mut self, is_wanted: impl Fn(u64) -> bool) {
         self.left.iter_mut().for_each(|(_, databases)| databases.retain(|it| is_wanted(*it)));
+    }
+
+    /// The databases that are left to scan.
+    pub(crate) fn databases(&self) -> BTreeSet<u64> {
+        self.left.iter().flat_map(|(_, databases)| databases).copied().collect()
     }
 
     /// The next keys, and their database.
@@ -83,25 +107,30 @@ impl OwnKeys {
         Self { is_written: hashes.iter().map(|_| false.into()).collect(), hashes }
     }
 
-    /// Lists the keys that the import may write, and saves them.
+    /// Lists the keys that the import may write.
     pub(crate) async fn scan(settings: &Settings) -> Result<Self> {
         let (mut scan, mut hashes) =
             (TargetScan::new(&mut settings.lane(), &settings.scope).await?, Vec::new());
         while let Some((database, keys)) = scan.next().await? {
             hashes.extend(keys.iter().map(|key| hash(database, key)));
         }
+        Ok(Self::new(hashes))
+    }
+
+    /// Saves them for an import that continues this one.
+    pub(crate) fn save(self, settings: &Settings) -> Result<Self> {
+        let hashes = &self.hashes;
         let saved = match hashes.is_empty() {
             true => std::fs::remove_file(path(settings)),
-            false => std::fs::write(
-                path(settings),
-                hashes.iter().flat_map(|it| it.to_le_bytes()).collect::<Vec<_>>(),
-            ),
+            false => private_file::create(path(settings)).and_then(|mut file| {
+                file.write_all(&Vec::from_iter(hashes.iter().flat_map(|it| it.to_le_bytes())))
+            }),
         };
         match saved {
             Err(error) if !hashes.is_empty() || error.kind() != ErrorKind::NotFound => {
                 Err(ImportError::state(&path(settings), error))
             }
-            _ => Ok(Self::new(hashes)),
+            _ => Ok(self),
         }
     }
 
@@ -126,9 +155,9 @@ impl OwnKeys {
         self.find(database, key).is_some_and(|is_written| !is_written.load(Relaxed))
     }
 
-    /// Whether the import has written all of them.
-    pub(crate) fn are_replaced(&self) -> bool {
-        self.is_written.iter().all(|is_written| is_written.load(Relaxed))
+    /// Whether the import has written any of them.
+    pub(crate) fn is_any_replaced(&self) -> bool {
+        self.is_written.iter().any(|is_written| is_written.load(Relaxed))
     }
 
     pub(crate) fn note_written(&self, database: u64, key: &[u8]) {

@@ -1,10 +1,9 @@
 //! The progress of an import, for display.
 
-use crate::compare::Depth;
 use crate::verify::Compared;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// How many problems are listed. The others are only counted.
 const NAMED_MAX: usize = 100;
@@ -18,6 +17,8 @@ pub enum Phase {
     Waiting,
     /// The snapshot is being copied.
     Snapshot,
+    /// Like [`Self::Live`], but not all keys have been compared yet.
+    Comparing,
     /// Its clients' writes are copied as they arrive.
     Live,
     /// It is finished.
@@ -62,12 +63,12 @@ pub struct Seen {
     /// Why the folder for waiting data accepts no more of it, if so. A source then has to wait, and
     /// may close the connection.
     pub refused: Option<String>,
-    /// The number of keys that were compared with the source at the end.
+    /// The number of keys that were compared with the source, including repetitions.
     pub compared: u64,
     /// How many of them were compared by value.
     pub compared_values: u64,
-    /// How much that comparison covers, once it has begun.
-    pub comparison: Option<Depth>,
+    /// `values`, once the comparison for the verdict has begun.
+    pub comparison: Option<&'static str>,
     /// What the operator should know, although it is no problem.
     pub notes: Vec<String>,
     /// The progress of each source.
@@ -82,7 +83,10 @@ pub struct Progress {
     pub(crate) commands: AtomicU64,
     pub(crate) skipped: AtomicU64,
     pub(crate) compared: Compared,
-    pub(crate) depth: Mutex<Option<Depth>>,
+    /// The comparison in the background has not passed all keys.
+    pub(crate) is_comparing: AtomicBool,
+    /// The comparison for the verdict has begun.
+    pub(crate) is_judging: AtomicBool,
     notes: Mutex<Vec<String>>,
     troubles: Mutex<(u64, Vec<String>)>,
     /// Why data of a source cannot wait, by the source's number.
@@ -103,6 +107,12 @@ impl Progress {
     #[must_use]
     pub fn seen(&self) -> Seen {
         let (troubles, not_copied) = self.troubles.lock().clone();
+        let mut sources = self.sources.lock().clone();
+        for source in &mut sources {
+            if source.phase == Phase::Live && self.is_comparing.load(Relaxed) {
+                source.phase = Phase::Comparing;
+            }
+        }
         Seen {
             keys: self.keys.load(Relaxed),
             bytes: self.bytes.load(Relaxed),
@@ -114,9 +124,9 @@ impl Progress {
             refused: self.refused.lock().values().next().cloned(),
             compared: self.compared.keys.load(Relaxed),
             compared_values: self.compared.values.load(Relaxed),
-            comparison: *self.depth.lock(),
+            comparison: self.is_judging.load(Relaxed).then_some("values"),
             notes: self.notes.lock().clone(),
-            sources: self.sources.lock().clone(),
+            sources,
         }
     }
 
@@ -125,6 +135,10 @@ impl Progress {
         if notes.len() < NAMED_MAX && !notes.contains(&what) {
             notes.push(what);
         }
+    }
+
+    pub(crate) fn has_phase(&self, phase: Phase) -> bool {
+        self.sources.lock().iter().any(|source| source.phase == phase)
     }
 
     pub(crate) fn has_troubles(&self) -> bool {

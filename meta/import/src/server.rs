@@ -1,5 +1,6 @@
 //! The address of a server, and the credentials for it.
 
+use crate::product::Product;
 use crate::twemproxy::Share;
 use codis_client::Login;
 use codis_service::address::{AddressError, Url};
@@ -25,6 +26,8 @@ pub struct Server {
     pub is_node: bool,
     /// If it is a source in a product: a text that changes with the owners of the product's keys.
     pub layout: Option<String>,
+    /// If it is a proxy of the target: the product that each new connection must reach.
+    pub product: Option<Product>,
 }
 
 impl std::fmt::Debug for Server {
@@ -47,6 +50,7 @@ impl Server {
             share: None,
             is_node: false,
             layout: None,
+            product: None,
         }
     }
 

@@ -1,7 +1,9 @@
 //! Saves the progress of an import in a file, so that another one can continue it.
 
 use crate::census::Census;
+use crate::product::Product;
 use crate::{ImportError, Result};
+use codis_service::private_file;
 use codis_service::release::{self, NewerFormat};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
@@ -70,6 +72,9 @@ pub(crate) struct State {
     /// The target before the first key was written. Earlier releases did not write it.
     #[serde(default)]
     pub(crate) census: Option<Census>,
+    /// The product that has got the keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) product: Option<Product>,
 }
 
 /// A source at the start of an import.
@@ -139,6 +144,19 @@ impl State {
             }
             false => Ok(Self::default()),
         }
+    }
+
+    /// Records the product that gets the keys.
+    ///
+    /// # Errors
+    /// The import that is continued has written to another one.
+    pub(crate) fn bind(&mut self, path: &Path, product: Option<Product>) -> Result<()> {
+        if let Some(earlier) = self.product.as_ref().filter(|it| Some(*it) != product.as_ref()) {
+            let why = format!("it is that of an import to {earlier}, and this target is another");
+            return Err(ImportError::state(path, why));
+        }
+        self.product = product;
+        Ok(())
     }
 
     /// Whether an import can continue without leaving deleted keys behind.
@@ -212,7 +230,7 @@ impl Skipped {
     pub(crate) fn begin(state: &Path, may_skip: bool) -> Result<Self> {
         let path = beside(state);
         let begun = match may_skip {
-            true => File::create(&path).map(drop),
+            true => private_file::create(&path).map(drop),
             false => std::fs::remove_file(&path),
         };
         match begun {
@@ -270,7 +288,7 @@ impl Skipped {
         }
         let path = beside(state);
         let write = || -> std::io::Result<()> {
-            let file = File::options().create(true).append(true).open(&path)?;
+            let file = private_file::options().create(true).append(true).open(&path)?;
             let mut file = BufWriter::new(file);
             for key in &self.unsaved {
                 serde_json::to_writer(&mut file, key)?;

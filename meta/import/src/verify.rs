@@ -3,22 +3,21 @@
 //! Keys that differ are checked again before they are reported, because a running import is
 //! slightly behind.
 
-use crate::compare::{Depth, Differences, Different, EXTRA, Wanted, compare, exist};
+use crate::compare::{Differences, Different, EXTRA, Wanted, compare};
 use crate::lane::Lane;
 use crate::origin::Origin;
 use crate::own::TargetScan;
+use crate::reconcile::Extent;
 use crate::scan::copy_keys;
 use crate::wire::Pipeline;
 use crate::{ImportError, Result, Scope, Server, Shared};
 use codis_conventions::text::count;
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// A sample of a database ends after this many keys, or this many bytes of values.
-pub(crate) const SAMPLE_KEYS: usize = 1000;
-pub(crate) const SAMPLE_BYTES: usize = 512 << 10;
 /// How often a key that differs is checked again before it is reported, and the pause before that.
 const LOOKS: u32 = 4;
 const PAUSE: Duration = Duration::from_millis(400);
@@ -46,10 +45,9 @@ pub struct Compared {
 
 impl Compared {
     /// Counts keys that are about to be compared.
-    pub(crate) fn add(&self, keys: &[Wanted], depth: Depth) {
+    pub(crate) fn add(&self, keys: &[Wanted]) {
         self.keys.fetch_add(keys.len() as u64, Relaxed);
-        let values = keys.iter().filter(|key| key.has_value(depth == Depth::Values));
-        self.values.fetch_add(values.count() as u64, Relaxed);
+        self.values.fetch_add(keys.iter().filter(|key| key.bytes > 0).count() as u64, Relaxed);
     }
 
     /// What to say about the keys that a pool does not show, if there are any.
@@ -71,6 +69,7 @@ impl Compared {
     pub(crate) fn restart(&self) {
         self.keys.store(0, Relaxed);
         self.values.store(0, Relaxed);
+        *self.strays.lock() = Default::default();
     }
 
     fn stray(&self, key: Vec<u8>) {
@@ -92,16 +91,8 @@ pub async fn verify(
     scope: &Scope,
     compared: &Compared,
 ) -> Result<Differences> {
-    let mut verifier = Verifier {
-        lane: Lane::new(proxies.into(), 0),
-        origins: sources.into_iter().map(Origin::new).collect(),
-        scope,
-        is_skipped: &|_, _| false,
-        repairs: None,
-        depth: Depth::Values,
-        compared,
-        differences: Differences::default(),
-    };
+    let origins = sources.into_iter().map(Origin::new).collect();
+    let mut verifier = Verifier::new(proxies.into(), origins, scope, compared);
     verifier.sources().await?;
     verifier.target(Extras::Name).await?;
     Ok(verifier.differences)
@@ -126,21 +117,57 @@ pub(crate) struct Suspects {
 pub(crate) struct Verifier<'a> {
     pub(crate) lane: Lane,
     pub(crate) origins: Vec<Origin>,
-    pub(crate) scope: &'a Scope,
-    /// Whether a key in a database of the target is the target's own.
-    pub(crate) is_skipped: &'a (dyn Fn(u64, &[u8]) -> bool + Sync),
-    /// Set if keys that differ are copied again.
-    pub(crate) repairs: Option<&'a Shared>,
-    pub(crate) depth: Depth,
-    pub(crate) compared: &'a Compared,
+    scope: &'a Scope,
+    /// The import whose copy is compared, if there is one.
+    import: Option<&'a Shared>,
+    extent: Extent,
+    /// Whether the import copies keys again that differ.
+    pub(crate) repairs: bool,
+    /// If set, it gets the keys that differ, and they are neither checked again nor named.
+    pub(crate) defer: Option<Box<dyn Fn(Vec<u8>) + Send + Sync + 'a>>,
+    compared: &'a Compared,
+    /// The size of the values that were read from the sources.
+    pub(crate) bytes: usize,
     pub(crate) differences: Differences,
 }
 
-impl Verifier<'_> {
+impl<'a> Verifier<'a> {
+    fn new(
+        proxies: Arc<[Server]>,
+        mut origins: Vec<Origin>,
+        scope: &'a Scope,
+        compared: &'a Compared,
+    ) -> Self {
+        origins.iter_mut().for_each(Origin::begin_comparison);
+        Self {
+            lane: Lane::comparing(proxies),
+            origins,
+            scope,
+            import: None,
+            extent: Extent::All,
+            repairs: false,
+            defer: None,
+            compared,
+            bytes: 0,
+            differences: Differences::default(),
+        }
+    }
+
+    pub(crate) fn of_import(shared: &'a Shared, origins: Vec<Origin>, extent: Extent) -> Self {
+        let compared = &shared.progress.compared;
+        let new = Self::new(shared.proxies.clone(), origins, &shared.scope, compared);
+        Self { import: Some(shared), extent, ..new }
+    }
+
+    /// Whether a key is copied to this database of the target.
+    fn is_copied(&self, database: u64, key: &[u8]) -> bool {
+        self.scope.takes(key) && !self.import.is_some_and(|it| it.is_skipped(database, key))
+    }
+
     /// Looks up the keys of the sources in the target.
     pub(crate) async fn sources(&mut self) -> Result<()> {
         for source in 0..self.origins.len() {
-            for (database, _) in self.origins[source].counts().await? {
+            for database in self.origins[source].databases().await? {
                 self.source(source, database).await?;
             }
         }
@@ -150,33 +177,45 @@ impl Verifier<'_> {
     async fn source(&mut self, source: usize, database: u64) -> Result<()> {
         let (to, server) = (self.scope.database(database), self.origins[source].source.server());
         let (mut cursor, mut suspects) = (Some(b"0".to_vec()), Vec::new());
-        let (mut count, mut bytes) = (0, 0);
-        let is_sampled = |count, bytes| count >= SAMPLE_KEYS || bytes >= SAMPLE_BYTES;
         while let Some(at) = cursor.take() {
             let mut keys;
             (cursor, keys) = self.origins[source].scan(database, &at).await?;
-            keys.retain(|key| self.scope.takes(key) && !(self.is_skipped)(to, key));
+            keys.retain(|key| self.is_copied(to, key));
             keys.extract_if(.., |key| !server.owns(key)).for_each(|key| self.compared.stray(key));
-            while !keys.is_empty() && (self.depth == Depth::Values || !is_sampled(count, bytes)) {
-                let wanted = self.read(source, database, &mut keys).await?;
-                self.compared.add(&wanted, self.depth);
-                count += wanted.len();
-                bytes += wanted.iter().map(|key| key.bytes).sum::<usize>();
-                suspects.extend(self.differing(to, wanted).await?);
-            }
-            if self.depth == Depth::Sample && is_sampled(count, bytes) {
-                break;
-            }
-            self.compared.keys.fetch_add(keys.len() as u64, Relaxed);
-            let mut is_there = exist(&mut self.lane, to, &keys).await?.into_iter();
-            keys.retain(|_| is_there.next() == Some(false));
-            suspects.extend(self.compare(source, database, keys).await?);
+            suspects.extend(self.compare(source, database, keys, true).await?);
             self.compared.suspects.store(suspects.len() as u64, Relaxed);
-            if suspects.len() >= SUSPECTS_MAX {
+            // A deferred key must be known before its next change is.
+            if suspects.len() >= SUSPECTS_MAX || self.defer.is_some() {
                 self.check_again(source, database, std::mem::take(&mut suspects)).await?;
             }
         }
         self.check_again(source, database, suspects).await
+    }
+
+    /// Compares the keys with these names, in all databases of both sides.
+    pub(crate) async fn names(&mut self, names: &[Vec<u8>], extras: Extras) -> Result<()> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        for source in 0..self.origins.len() {
+            let server = self.origins[source].source.server();
+            for database in self.origins[source].databases().await? {
+                let to = self.scope.database(database);
+                let own = names.iter().filter(|key| self.is_copied(to, key) && server.owns(key));
+                let mut keys = Vec::from_iter(own.cloned());
+                let mut is_there = self.origins[source].exist(database, &keys).await?.into_iter();
+                keys.retain(|_| is_there.next() == Some(true));
+                self.keys(source, database, keys).await?;
+            }
+        }
+        let Some(scan) = self.target_scan().await? else { return Ok(()) };
+        let mut suspects = Suspects::default();
+        for database in scan.databases() {
+            for some in names.chunks(SUSPECTS_MAX) {
+                self.look_up(database, some.to_vec(), &mut suspects, extras).await?;
+            }
+        }
+        self.settle(suspects, extras).await
     }
 
     /// Compares these keys of a source.
@@ -186,8 +225,7 @@ impl Verifier<'_> {
         database: u64,
         keys: Vec<Vec<u8>>,
     ) -> Result<()> {
-        self.compared.keys.fetch_add(keys.len() as u64, Relaxed);
-        let suspects = self.compare(source, database, keys).await?;
+        let suspects = self.compare(source, database, keys, true).await?;
         self.check_again(source, database, suspects).await
     }
 
@@ -198,13 +236,16 @@ impl Verifier<'_> {
         database: u64,
         mut suspects: Vec<Different>,
     ) -> Result<()> {
+        if let Some(defer) = &self.defer {
+            suspects.drain(..).for_each(|(key, _)| defer(key));
+        }
         for _ in 0..LOOKS {
             self.compared.suspects.store(suspects.len() as u64, Relaxed);
             if suspects.is_empty() {
                 break;
             }
             let keys: Vec<_> = suspects.into_iter().map(|(key, _)| key).collect();
-            match self.repairs {
+            match self.import.filter(|_| self.repairs) {
                 Some(shared) => {
                     copy_keys(
                         (&mut self.lane, shared),
@@ -217,8 +258,8 @@ impl Verifier<'_> {
                 None => sleep(PAUSE).await,
             }
             let to = self.scope.database(database);
-            let keys = keys.into_iter().filter(|key| !(self.is_skipped)(to, key)).collect();
-            suspects = self.compare(source, database, keys).await?;
+            let keys = keys.into_iter().filter(|key| self.is_copied(to, key)).collect();
+            suspects = self.compare(source, database, keys, false).await?;
         }
         self.compared.suspects.store(0, Relaxed);
         self.name(database, suspects).await
@@ -236,43 +277,43 @@ impl Verifier<'_> {
         Ok(())
     }
 
+    /// Those of these keys of a source that differ. `counts` is false for a second look.
     async fn compare(
         &mut self,
         source: usize,
         database: u64,
         mut keys: Vec<Vec<u8>>,
+        counts: bool,
     ) -> Result<Vec<Different>> {
         let mut different = Vec::new();
         while !keys.is_empty() {
-            let wanted = self.read(source, database, &mut keys).await?;
-            different.extend(self.differing(self.scope.database(database), wanted).await?);
+            let copies = self.origins[source].copy(database, &mut keys).await?;
+            let wanted = copies.iter().map(|copy| Wanted::of(&copy.item).with_skew(copy.skew_ms));
+            // A link does not bring the counts of deliveries, and a new copy does.
+            let wanted = Vec::from_iter(wanted.map(|key| key.with_deliveries(self.repairs)));
+            self.bytes += wanted.iter().map(|key| key.bytes).sum::<usize>();
+            if counts {
+                self.compared.add(&wanted);
+            }
+            different.extend(compare(&mut self.lane, self.scope.database(database), wanted).await?);
         }
         Ok(different)
     }
 
-    /// Reads some of these keys from a source, and removes them from the list.
-    async fn read(
-        &mut self,
-        source: usize,
-        database: u64,
-        keys: &mut Vec<Vec<u8>>,
-    ) -> Result<Vec<Wanted>> {
-        let copies = self.origins[source].copy(database, keys).await?;
-        // A link does not bring them, and a new copy does.
-        let has_deliveries = self.repairs.is_some();
-        let wanted = copies.iter().map(|copy| Wanted::of(&copy.item).with_skew(copy.skew_ms));
-        Ok(wanted.map(|key| key.with_deliveries(has_deliveries)).collect())
-    }
-
-    async fn differing(&mut self, database: u64, keys: Vec<Wanted>) -> Result<Vec<Different>> {
-        compare(&mut self.lane, database, keys, self.depth == Depth::Values).await
-    }
-
-    /// Looks up the keys of the target in the sources, in each database that an import writes to.
-    pub(crate) async fn target(&mut self, extras: Extras) -> Result<()> {
+    /// A scan of the databases that an import writes to. `None` if their other keys do not count.
+    async fn target_scan(&mut self) -> Result<Option<TargetScan<'a>>> {
+        if self.extent == Extent::Nothing {
+            return Ok(None);
+        }
         let mut scan = TargetScan::new(&mut self.lane, self.scope).await?;
         let is_copied = |of: u64| self.origins.iter().any(|origin| origin.has(of));
         scan.retain(|database| self.scope.sources_of(database).into_iter().any(is_copied));
+        Ok(Some(scan))
+    }
+
+    /// Looks up the keys of the target in the sources.
+    pub(crate) async fn target(&mut self, extras: Extras) -> Result<()> {
+        let Some(mut scan) = self.target_scan().await? else { return Ok(()) };
         let mut suspects = Suspects::default();
         while let Some((database, keys)) = scan.next().await? {
             self.look_up(database, keys, &mut suspects, extras).await?;
@@ -288,7 +329,10 @@ impl Verifier<'_> {
         suspects: &mut Suspects,
         extras: Extras,
     ) -> Result<()> {
-        keys.retain(|key| !(self.is_skipped)(database, key));
+        let spared = self.import.filter(|_| self.extent == Extent::New).map(|it| &it.own);
+        keys.retain(|key| {
+            self.is_copied(database, key) && !spared.is_some_and(|own| own.has(database, key))
+        });
         self.compared.target_keys.fetch_add(keys.len() as u64, Relaxed);
         if suspects.database != database || suspects.keys.len() >= SUSPECTS_MAX {
             self.settle(std::mem::take(suspects), extras).await?;
@@ -336,8 +380,11 @@ impl Verifier<'_> {
             }
             // It may have been deleted from the target meanwhile.
             let absent = keys.iter().map(|key| Wanted::absent(key)).collect();
-            let extra = compare(&mut self.lane, database, absent, true).await?;
+            let extra = compare(&mut self.lane, database, absent).await?;
             keys = extra.into_iter().map(|(key, _)| key).collect();
+            if let Some(defer) = &self.defer {
+                keys.drain(..).for_each(defer);
+            }
         }
         self.name(database, keys.into_iter().map(|key| (key, EXTRA)).collect()).await
     }

@@ -64,16 +64,24 @@ pub(crate) async fn log_in(server: &Server) -> io::Result<Socket> {
     })
 }
 
-/// The same, for requests.
+/// The same, for requests. Fails if the address leads to another product than before.
 pub(crate) async fn connect(server: &Server) -> io::Result<Socket> {
     let mut socket = log_in(server).await?.with_silence_max(SILENCE_MAX);
     socket.limit_replies(REPLY_BYTES_MAX);
+    if let Some(product) = &server.product {
+        product.prove(&mut socket).await?;
+    }
     Ok(socket)
 }
 
 pub(crate) async fn call(socket: &mut Socket, request: &[&[u8]]) -> io::Result<Value> {
     socket.send(&Pipeline::of(request).bytes).await?;
     socket.reply().await
+}
+
+/// Keeps the reads of a connection from making keys look used, where the server supports that.
+pub(crate) async fn spare_idle_times(socket: &mut Socket) -> io::Result<()> {
+    call(socket, &[b"CLIENT", b"NO-TOUCH", b"ON"]).await.map(drop)
 }
 
 /// Returns a reply, or its error as an error.

@@ -284,7 +284,7 @@ fn older(item: &Item) -> Option<Vec<u8>> {
 /// Whether the target has exactly this key.
 async fn is_there(lane: &mut Lane, database: u64, item: &Item) -> Result<bool> {
     let wanted = Wanted::of(item);
-    Ok(compare(lane, database, vec![wanted], true).await?.is_empty())
+    Ok(compare(lane, database, vec![wanted]).await?.is_empty())
 }
 
 /// Handles a key that the target has already, unless it is to be replaced.

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::runtime::Runtime;
 
-/// Imports a file, and compares all of it. Returns what was done, or the error.
+/// Imports a file. Returns what was done, or the error.
 fn try_import(target: &Redis, path: &Path, on_conflict: OnConflict) -> Result<Seen, String> {
     let folder = tempfile::tempdir().expect("a folder");
     let settings = Settings::new(vec![Server::at(target.address())], folder.path());
-    run(path, &Settings { on_conflict, verify: true, ..settings })
+    run(path, &Settings { on_conflict, ..settings })
 }
 
 fn run(path: &Path, settings: &Settings) -> Result<Seen, String> {
@@ -458,5 +458,36 @@ fn large_keys_are_written_in_pieces() {
         "PEXPIRETIME hash",
     ] {
         assert_eq!(copy.run(line), client.run(line), "{line}");
+    }
+}
+
+#[test]
+fn a_damaged_length_in_the_middle_of_a_file_is_not_taken_for_its_end() {
+    let whole = aof(&["SET a 1", "SET b hello", "MULTI", "SET c world", "SET d 4", "EXEC"]);
+    let whole = String::from_utf8(whole).expect("it is text");
+    for value in ["hello", "world"] {
+        for length in [95, 5_000_000_000_u64] {
+            let (target, line) = (Redis::start(), |length| format!("${length}\r\n{value}"));
+            let damaged = whole.replace(&line(5), &line(length));
+            let error = import_bytes(&target, damaged.as_bytes()).expect_err("it is damaged");
+            assert!(error.contains("it is damaged after byte"), "{error}");
+            has(&target, &[("DBSIZE", "0")]);
+        }
+    }
+}
+
+#[test]
+fn a_file_that_replaces_an_older_copy_names_or_deletes_the_keys_that_it_lacks() {
+    for bytes in [SNAPSHOT.to_vec(), aof(&["INCR a"])] {
+        let (target, folder) = (Redis::start(), tempfile::tempdir().expect("a folder"));
+        let path = folder.path().join("file");
+        std::fs::write(&path, bytes).expect("there is room");
+        target.client().run("MSET a 0 deleted 1");
+        let error = try_import(&target, &path, OnConflict::Replace).expect_err("a key is left");
+        assert!(error.contains("The source lacks 1 of them"), "{error}");
+        let new = Settings::new(vec![Server::at(target.address())], folder.path());
+        let exact = Settings { on_conflict: OnConflict::Replace, is_exact: true, ..new };
+        assert_eq!(run(&path, &exact).expect("it is whole").deleted, 1);
+        has(&target, &[("GET a", "1"), ("DBSIZE", "1")]);
     }
 }

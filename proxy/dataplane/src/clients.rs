@@ -86,6 +86,9 @@ pub struct Entrance {
     pub is_encrypted: bool,
     /// Whether it comes through a load balancer in `proxy_protocol_from`.
     pub is_balanced: bool,
+    /// Whether it is on another machine, and has shown no certificate. Protected mode refuses such
+    /// a client until it gives a password.
+    pub is_remote: bool,
 }
 
 /// Shown as the address of a unix socket.

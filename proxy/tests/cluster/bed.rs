@@ -10,6 +10,7 @@ use codis_testbed::{
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -54,6 +55,7 @@ pub fn state(admin: &Admin) -> pb::State {
     let folder = tempfile::TempDir::new().expect("a temporary folder can be made");
     let file = folder.path().join("backup");
     admin.run(&format!("meta backup {}", file.display()));
+    assert_eq!(file.metadata().expect("it is written").mode() & 0o777, 0o600);
     let bytes = std::fs::read(file).expect("the backup is written");
     Backup::decode(bytes.into()).and_then(Backup::into_state).expect("the backup is valid")
 }

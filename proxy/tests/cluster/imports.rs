@@ -77,7 +77,7 @@ fn a_redis_is_copied_under_writes_while_slots_move() {
     let printed = import.printed();
     assert!(ended.success(), "{ended}: {printed}");
     assert!(printed.contains("nothing is missing: switch your clients now"), "{printed}");
-    assert!(printed.contains("a sample of "), "{printed}");
+    assert!(printed.contains("all that the source shows"), "{printed}");
     let compared = bed.admin.run(&format!("verify --from {from}"));
     assert!(compared.contains(", 0 differ"), "{compared}");
     // A key that exists only in the product is also found.

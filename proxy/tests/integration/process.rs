@@ -107,6 +107,71 @@ fn an_admin_port_without_a_password_serves_only_this_machine() {
     }
 }
 
+/// A client that a load balancer has passed on from this address.
+fn client_from(address: &str, port: u16) -> Client {
+    eventually("it serves", || TcpStream::connect(("127.0.0.1", port)).is_ok());
+    let mut client = Client::connect(("127.0.0.1", port));
+    client.send(format!("PROXY TCP4 {address} 127.0.0.1 5000 {port}\r\n"));
+    client
+}
+
+#[test]
+fn without_a_password_the_ports_for_clients_serve_only_this_machine() {
+    let (cluster, sentinel) = (free_port(), free_port());
+    let hash = codis_service::hex::hex(&Sha256::digest("pw"));
+    let settings = format!(
+        "proxy_protocol_from = ['127.0.0.1']\nproxy_cluster_addr = '127.0.0.1:{cluster}'\n\
+         proxy_sentinel_addr = '127.0.0.1:{sentinel}'\nproduct_auth = 'of the servers'\n\
+         users = [{{name = 'app', passwords = ['{hash}'], commands = '+@all'}}]"
+    );
+    let (proxy, [ordinary, _], _folder) = with_admin_at("127.0.0.1", &settings);
+    let is_denied = |client: &mut Client, line: &str| {
+        let reply = client.run(line);
+        reply.error().is_some_and(|it| it.starts_with("DENIED") && it.contains("session_auth"))
+    };
+    for port in [ordinary, cluster, sentinel] {
+        assert_eq!(client_from("127.0.0.9", port).run("PING").text(), "PONG");
+        let mut remote = client_from("192.0.2.7", port);
+        assert!(is_denied(&mut remote, "PING") && is_denied(&mut remote, "HELLO 2"), "{port}");
+        assert!(remote.run("AUTH default any").error().is_some());
+        assert!(is_denied(&mut remote, "PING"), "{port}");
+        assert_eq!(remote.pipeline(&["AUTH app pw", "PING"])[1].text(), "PONG");
+    }
+    let mut remote = client_from("192.0.2.7", ordinary);
+    remote.pipeline(&["AUTH app pw", "RESET"]);
+    assert!(is_denied(&mut remote, "FLUSHALL") && is_denied(&mut remote, "AUTH any"));
+    eventually("it is logged", || proxy.printed().contains("refused requests from other machines"));
+
+    for (line, reply) in [("protected_mode = false", "PONG"), ("session_auth = 'pw'", "NOAUTH")] {
+        let settings = format!("proxy_protocol_from = ['127.0.0.1']\n{line}");
+        let (_proxy, [port, _], _folder) = with_admin_at("127.0.0.1", &settings);
+        let answer = format!("{:?}", client_from("192.0.2.7", port).run("PING"));
+        assert!(answer.contains(reply), "{line}: {answer}");
+    }
+}
+
+#[test]
+fn passwords_of_flags_and_urls_are_shown_nowhere() {
+    let backend = Redis::start();
+    let mut options = ProxyOptions::over(Path::new(BINARY), &[backend.address()])
+        .set("metrics_report_server = 'http://me:hunter2@127.0.0.1:1/'")
+        .set("metrics_report_influxdb_server = 'http://127.0.0.1:1/?p=hunter2'");
+    options.args.push("--session_auth=hunter2".into());
+    let proxy = Proxy::launch(&options);
+    let logged_in = || {
+        let mut client = proxy.try_client().ok()?;
+        (client.run("AUTH hunter2") == Value::ok()).then_some(client)
+    };
+    eventually("it serves", || logged_in().is_some());
+    let pid = proxy.process_id().expect("it runs");
+    let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).expect("Linux has it");
+    assert!(line.contains("--session_auth=*"), "{line}");
+    let settings = format!("{:?}", logged_in().expect("it serves").run("CONFIG GET metrics*"));
+    for shown in [line, settings, proxy.admin("/proxy").body, proxy.process().printed()] {
+        assert!(!shown.contains("hunter2"), "{shown}");
+    }
+}
+
 #[test]
 fn a_network_address_without_a_password_is_refused_with_advice() {
     // An address for documentation, which no machine has. It is refused before anything listens

@@ -54,8 +54,9 @@ fn push_doc(text: &mut String, doc: &[&str]) {
 pub fn entries(config: &dyn Table) -> Vec<(String, String)> {
     let shown =
         config.rows().into_iter().filter(|(key, set)| !key.is_ignored() && !set.is_secret());
-    let mut all: Vec<_> =
-        shown.map(|(key, setting)| (key.name.to_owned(), setting.written().plain())).collect();
+    let mut all: Vec<_> = shown
+        .map(|(key, setting)| (key.name.to_owned(), public(setting.written()).plain()))
+        .collect();
     for (section, inside) in config.sections() {
         let named = entries(inside).into_iter();
         all.extend(named.map(|(key, value)| (format!("{}.{key}", section.name), value)));
@@ -70,13 +71,23 @@ pub fn to_json(config: &dyn Table) -> Value {
     let mut object = Map::new();
     for (key, setting) in config.rows() {
         if !setting.is_secret() {
-            object.insert(key.name.to_owned(), json(setting.written()));
+            object.insert(key.name.to_owned(), json(public(setting.written())));
         }
     }
     for (section, inside) in config.sections() {
         object.insert(section.name.to_owned(), to_json(inside));
     }
     Value::Object(object)
+}
+
+/// A value without the login or the query of a URL, which may have a password.
+fn public(written: Written) -> Written {
+    match written {
+        Written::Text(text) if text.contains(['@', '?']) => {
+            Written::Text(crate::address::hidden(&text).unwrap_or(text))
+        }
+        other => other,
+    }
 }
 
 fn json(written: Written) -> Value {

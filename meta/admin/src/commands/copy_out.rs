@@ -83,8 +83,12 @@ impl Session {
 
         let (progress, (stop, stopped)) = (Arc::new(Progress::default()), watch::channel(false));
         let work = codis_import::import(sources, &settings, progress.clone(), stopped);
-        let mut other =
-            Self { client: self.client.another(), output: self.output.clone(), ..*self };
+        let mut other = Self {
+            client: self.client.another(),
+            output: self.output.clone(),
+            tls_ca: None,
+            ..*self
+        };
         let ended = tokio::select! {
             ended = self.show(work, &progress, &stop) => Some(ended),
             () = other.await_change(&layout) => None,

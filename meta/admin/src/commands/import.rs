@@ -112,12 +112,12 @@ pub(crate) struct Import {
     pub(crate) pool: Pool,
 
     /// Copy the content of an RDB file, which may be compressed; - for standard input
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["resume", "exact", "scan"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["resume", "scan"])]
     pub(crate) rdb: Option<PathBuf>,
 
     /// Copy the content of an append-only file: the directory appendonlydir, a manifest in it, or
     /// the single file of a server before 7.0
-    #[arg(long, value_name = "PATH", conflicts_with_all = ["resume", "exact", "scan"])]
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["resume", "scan"])]
     pub(crate) aof: Option<PathBuf>,
 
     /// Read the sources' password from this file, for addresses without one. Other users can see
@@ -147,7 +147,7 @@ pub(crate) struct Copying {
     #[arg(long)]
     scan: bool,
 
-    /// Compare all data at the end; by default, only counts and a sample unless they raise doubts
+    /// Compare all data after the clients have stopped, instead of while the import follows them
     #[arg(long)]
     verify: bool,
 
@@ -282,17 +282,11 @@ impl Session {
 
     /// Fails unless the product has all that the sources have.
     pub(super) fn judge(outcome: Outcome, progress: &Progress) -> Result<(), Failure> {
-        if matches!(outcome, Outcome::Complete | Outcome::Leftovers) {
+        if outcome == Outcome::Complete {
             lacking(progress)?;
         }
         match outcome {
             Outcome::Complete => Ok(()),
-            Outcome::Leftovers => Err(Failure::Said(
-                "nothing is missing, but a snapshot was copied again: keys that clients deleted \
-                 meanwhile may still be in the product. Run `codis-admin verify`, which names \
-                 them, before you switch your clients"
-                    .into(),
-            )),
             Outcome::Writers => Err(Failure::Said(
                 "clients are still writing to the source, and their new writes are not copied: \
                  stop them, then run this again with --resume until nothing is missing"
@@ -401,30 +395,6 @@ impl Session {
         }
     }
 
-    /// The proxies to write to.
-    pub(super) async fn proxies(&mut self, scope: &Scope) -> Result<Vec<Server>, Failure> {
-        let mut proxies = scope.to.clone();
-        if proxies.is_empty() {
-            let known = self.list_proxies().await?;
-            let models = known
-                .proxies
-                .into_iter()
-                .filter(|proxy| proxy.connected)
-                .filter_map(|proxy| proxy.model);
-            proxies = models
-                .filter(|model| model.proto_type != "unix")
-                .map(|model| Server::at(model.proxy_addr))
-                .collect();
-        }
-        if proxies.is_empty() {
-            return Err(Failure::Said(
-                "no proxy is running: start one, or specify one with --to".into(),
-            ));
-        }
-        let proxies = prepared(proxies, scope.to_auth_file.as_deref(), scope)?;
-        Ok(codis_import::discover_target(proxies).await?)
-    }
-
     /// Lets the product's time decide which keys have expired. Refuses if a master has another.
     pub(super) async fn check_clocks(&mut self, scope: &Scope) -> Result<(), Failure> {
         if !scope.to.is_empty() {
@@ -467,27 +437,27 @@ pub(super) async fn found(
 }
 
 /// Adds the password from a file, and the certificates, to the servers that need them.
-fn prepared(
+pub(super) fn prepared(
     servers: Vec<Server>,
     password: Option<&Path>,
     scope: &Scope,
 ) -> Result<Vec<Server>, Failure> {
     let mut servers = logged_in(servers, password)?;
     if servers.iter().any(|server| server.is_encrypted) {
-        let dialing = certificates(scope)?;
+        let Some(ca) = &scope.cacert else {
+            return Err(Failure::Said(
+                "rediss:// needs --cacert FILE, the CA that signed the server's certificate; for a \
+                 public one, this is often /etc/ssl/certs/ca-certificates.crt"
+                    .into(),
+            ));
+        };
+        let dialing = certificates(ca, scope)?;
         servers.iter_mut().for_each(|server| server.dialing = Some(dialing.clone()));
     }
     Ok(servers)
 }
 
-fn certificates(scope: &Scope) -> Result<Dialing, Failure> {
-    let Some(ca) = &scope.cacert else {
-        return Err(Failure::Said(
-            "rediss:// needs --cacert FILE, the CA that signed the server's certificate; for a \
-             public one, this is often /etc/ssl/certs/ca-certificates.crt"
-                .into(),
-        ));
-    };
+pub(super) fn certificates(ca: &str, scope: &Scope) -> Result<Dialing, Failure> {
     let keys = TlsKeys { ca: "--cacert", certificate: "--cert", key: "--key", name: "--any-name" };
     let settings = ServerTls {
         ca,

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use codis_member::client::{Api, ClientError};
 use codis_proto::admin::v1 as api;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -220,12 +220,12 @@ fn alone(views: Vec<api::Members>) -> Option<api::Members> {
     Some(api::Members { leader: 0, members, ..group? })
 }
 
-/// Writes a file atomically and durably.
+/// Writes a private file atomically and durably.
 fn keep(file: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut beside = file.as_os_str().to_owned();
     beside.push(".new");
     let result = (|| {
-        let mut new = File::create(&beside)?;
+        let mut new = codis_service::private_file::create(&beside)?;
         new.write_all(bytes)?;
         new.sync_all()?;
         fs::rename(&beside, file)

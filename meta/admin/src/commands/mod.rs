@@ -9,6 +9,7 @@ mod group;
 mod helm;
 mod import;
 mod import_record;
+mod import_target;
 mod keys;
 mod loss;
 mod maintenance;
@@ -63,6 +64,7 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::command::Change;
 use codis_state::changes::describe;
 use std::env::VarError;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The environment variable with the product's password.
@@ -76,6 +78,8 @@ pub(crate) struct Session {
     client: Client,
     output: Output,
     timeout: Duration,
+    /// The CA of the members' certificates.
+    tls_ca: Option<PathBuf>,
 }
 
 /// Runs a command.
@@ -92,7 +96,8 @@ pub(crate) async fn run(cli: Cli) -> Result<(), Failure> {
     }
     let timeout = cli.group.timeout;
     let password = password(&cli.group)?;
-    let mut session = Session { client: connect(cli.group, &password)?, output, timeout };
+    let tls_ca = cli.group.tls_ca.clone();
+    let mut session = Session { client: connect(cli.group, &password)?, output, timeout, tls_ca };
     match cli.command {
         Command::Status { check, verbose } => session.status(check, verbose).await,
         Command::Create(create) => session.create(create).await,

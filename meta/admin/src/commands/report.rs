@@ -8,9 +8,9 @@ use codis_member::clock::time_text;
 use codis_member::json;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
+use codis_service::private_file;
 use prost::Message;
 use serde_json::{Map, Value, json};
-use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
@@ -70,7 +70,9 @@ impl Session {
         let text = format!("{report:#}\n");
         let written = match to_stdout {
             true => io::stdout().lock().write_all(text.as_bytes()),
-            false => File::create(file).and_then(|mut file| file.write_all(text.as_bytes())),
+            false => {
+                private_file::create(file).and_then(|mut file| file.write_all(text.as_bytes()))
+            }
         };
         let name = file.display();
         written.map_err(|error| {

@@ -14,7 +14,7 @@ use clap::Args;
 use codis_backup::restore::Options;
 use codis_backup::{BackupError, Catalogue, Layout, moment};
 use codis_conventions::text::count;
-use codis_import::{Coverage, Differences, Extra, Progress, Settings, Surplus};
+use codis_import::{Coverage, Differences, Extra, Progress, Server, Settings, Surplus};
 use codis_member::client::Api;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::{BackupResult, Import};
@@ -32,7 +32,7 @@ struct Moment {
     source: Source,
 
     /// The time with its zone, such as '2027-01-05 14:03:26Z' or the output of `date`. Nothing that
-    /// was written later is included. By default, the newest one
+    /// was written later is included. By default, the newest one, unless the store has a flush
     #[arg(long, value_name = "TIME", value_parser = moment::parse)]
     at: Option<u64>,
 
@@ -73,7 +73,7 @@ pub(crate) struct Restore {
     #[arg(long)]
     exact: bool,
 
-    /// Compare all data at the end; by default, only counts and a sample unless they raise doubts
+    /// Compare all data at the end. A restore always does
     #[arg(long)]
     verify: bool,
 
@@ -159,6 +159,20 @@ impl Moment {
         Err(BackupError::NotNewest { why, older_ms: found_ms })
     }
 
+    /// Only the operator knows whether a flush was a mistake that the restore should undo.
+    fn refuse_after_flush(&self, store: &Listed, newest_ms: u64) -> Result<(), Failure> {
+        let flushes = store.flushes_of(|database| self.takes_database(database));
+        if flushes.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::Said(format!(
+            "the newest moment lacks the data that was flushed before it, so nothing was done. \
+             Choose a moment:\n  {}\n  the newest data is --at '{}'",
+            flushes.join("\n  "),
+            moment::text(newest_ms)
+        )))
+    }
+
     /// Writes the data to a file in a folder. Returns what it has, and the settings of its time.
     /// `known` are the backups that the product remembers.
     async fn export(
@@ -171,6 +185,9 @@ impl Moment {
         let is_chosen = self.is_chosen();
         let newer =
             self.check_newest((&catalogue, point.unix_ms()), if is_chosen { &[] } else { known })?;
+        if !is_chosen {
+            self.refuse_after_flush(&Listed::of(&store, &catalogue).await, point.unix_ms())?;
+        }
         let options = Options {
             takes: &|database, key| self.takes_database(database) && scope.takes(key),
             takes_libraries: self.takes_libraries(scope),
@@ -179,10 +196,7 @@ impl Moment {
         };
         let exported = codis_backup::restore::export(&store, &point, &options, file).await?;
         let mut plan = Plan::new(catalogue.product(), &point, exported);
-        if !is_chosen {
-            plan.newer = newer;
-            plan.last_flush = Listed::of(&store, &catalogue).await.last_flush();
-        }
+        plan.newer = newer;
         Ok((plan, point.layout().clone()))
     }
 }
@@ -220,11 +234,11 @@ impl Session {
         file.persist_noclobber(&rdb).map_err(|error| cannot_write(&rdb, error.error))?;
         self.output.json_line(&plan);
         self.output.said(&format!("{}\n{} is written", plan.text(), rdb.display()));
-        Ok(())
+        if scope.takes_all() { plan.check_modules() } else { Ok(()) }
     }
 
     pub(super) async fn restore_data(&mut self, restore: Restore) -> Result<(), Failure> {
-        let Restore { moment, scope, mut on_conflict, exact, verify, consent, .. } = restore;
+        let Restore { moment, scope, mut on_conflict, exact, consent, .. } = restore;
         if exact && on_conflict == OnConflict::Skip {
             let text = "--exact overwrites keys, so it cannot be used with --on-conflict skip";
             return Err(Failure::Said(text.to_owned()));
@@ -234,7 +248,7 @@ impl Session {
         let folder = &moment.spool_dir;
         self.check_clocks(&scope).await?;
         let new = Settings::new(self.proxies(&scope).await?, folder);
-        let settings = Settings { scope: which(&scope)?, verify, ..new };
+        let settings = Settings { scope: which(&scope)?, ..new };
         // With --to, there may be no metadata group to ask.
         let known = if scope.to.is_empty() { self.known_backups().await? } else { Vec::new() };
         // It has no name, so that it is gone however this process ends.
@@ -286,6 +300,9 @@ impl Session {
                         backup list` shows the time before each flush";
             return Err(Failure::Said(text.to_owned()));
         }
+        if let Some(Server { address, product: Some(product), .. }) = settings.proxies.first() {
+            self.output.said(&format!("the target is {product}, at {address}"));
+        }
         self.output.said(&restore::target(&plan, on_conflict.into(), exact));
         if on_conflict == OnConflict::Stop {
             self.refuse_conflicts(plan.conflicts.as_ref(), "nothing was done")?;
@@ -327,6 +344,9 @@ impl Session {
                 "applications have written {} during the restore: stop them, and repeat it",
                 count(remaining.all.count, "new item")
             )));
+        }
+        if scope.filter.is_empty() {
+            plan.check_modules()?;
         }
         self.output.said("nothing is missing");
         Ok(())

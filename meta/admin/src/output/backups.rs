@@ -72,6 +72,9 @@ pub(crate) fn status(status: &api::BackupStatus) -> Vec<String> {
     lines
 }
 
+/// How many flushes a refusal names.
+const FLUSHES_MAX: usize = 5;
+
 /// The content of a store. Times are texts that `--at` accepts.
 #[derive(Debug, Serialize)]
 pub(crate) struct Listed {
@@ -150,9 +153,12 @@ impl Listed {
         Self { product, damage, backups, flushes: flushes.into_iter().map(flush).collect() }
     }
 
-    /// The line about the last flush.
-    pub(crate) fn last_flush(&self) -> Option<String> {
-        self.flushes.iter().max_by_key(|it| it.flush.unix_ms).map(ListedFlush::text)
+    /// The lines about the last flushes that have emptied one of these databases.
+    pub(crate) fn flushes_of(&self, is_chosen: impl Fn(u64) -> bool) -> Vec<String> {
+        let flushes = self.flushes.iter().filter(|it| it.database.is_none_or(&is_chosen));
+        let mut flushes = Vec::from_iter(flushes);
+        flushes.sort_by_key(|it| it.flush.unix_ms);
+        flushes[flushes.len().saturating_sub(FLUSHES_MAX)..].iter().map(|it| it.text()).collect()
     }
 
     pub(crate) fn text(&self) -> String {

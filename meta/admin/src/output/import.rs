@@ -3,7 +3,7 @@
 use super::tables::bytes;
 use super::{Output, progress_bar};
 use codis_conventions::text::count;
-use codis_import::{Depth, Phase, Progress, Seen, SourceProgress};
+use codis_import::{Phase, Progress, Seen, SourceProgress};
 use indicatif::ProgressBar;
 use std::time::{Duration, Instant};
 
@@ -75,12 +75,8 @@ impl ImportBar {
 /// What the verdict of an import rests on.
 pub(crate) fn comparison(seen: &Seen) -> Option<String> {
     let values = count(seen.compared_values, "value");
-    let sample = format!("a sample of {values}. --verify compares all values");
-    Some(match seen.comparison? {
-        Depth::Sample => format!("compared: {sample}"),
-        Depth::Keys => format!("compared: whether each key exists, and {sample}"),
-        Depth::Values => format!("compared: all that the source shows, {values} with their expiry"),
-    })
+    seen.comparison
+        .map(|_| format!("compared: all that the source shows, {values} with their expiry"))
 }
 
 fn copied(seen: &Seen) -> String {
@@ -121,7 +117,8 @@ fn sources(sources: &[SourceProgress]) -> String {
     if count(Phase::Ended) == sources.len() {
         return "comparing".to_owned();
     }
-    format!("live, {} behind", bytes(sum(|source| source.behind_bytes)))
+    let phase = if count(Phase::Comparing) > 0 { "comparing" } else { "live" };
+    format!("{phase}, {} behind", bytes(sum(|source| source.behind_bytes)))
 }
 
 #[cfg(test)]

@@ -35,8 +35,6 @@ pub(crate) struct Plan {
     pub(crate) settings: Vec<String>,
     /// Commands for the users that are missing. A backup has no passwords.
     pub(crate) users: Vec<String>,
-    /// The last flush, if the operator has chosen no time and may want the data before it.
-    pub(crate) last_flush: Option<String>,
     /// A later backup of the product in another store.
     pub(crate) newer: Option<String>,
 }
@@ -58,12 +56,22 @@ impl Plan {
             newer: None,
             settings: Vec::new(),
             users: Vec::new(),
-            last_flush: None,
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.exported.keys.is_empty() && self.exported.libraries == 0
+    }
+
+    /// Fails if the backup has data of modules that no key holds, which is left out.
+    pub(crate) fn check_modules(&self) -> Result<(), Failure> {
+        match &self.exported.modules {
+            modules if modules.is_empty() => Ok(()),
+            modules => Err(Failure::Said(format!(
+                "all keys are there, but not the data of {modules:?} that belongs to no key, such \
+                 as indexes: create that again"
+            ))),
+        }
     }
 
     /// Counts the keys by the databases that they are restored to.
@@ -120,7 +128,7 @@ impl Plan {
         ] {
             lines.extend(applies.then(|| format!("  {line}")));
         }
-        lines.extend(self.last_flush.iter().chain(&self.newer).map(|it| format!("note: {it}")));
+        lines.extend(self.newer.iter().map(|it| format!("note: {it}")));
         for (what, commands) in [
             ("placement rules", &self.rules),
             ("settings", &self.settings),
@@ -143,7 +151,7 @@ impl Plan {
 }
 
 fn surplus(found: &Extra, fate: &str) -> Vec<String> {
-    let Differences { count: all @ 1.., named } = &found.all else { return Vec::new() };
+    let Differences { count: all @ 1.., named, .. } = &found.all else { return Vec::new() };
     let head = format!(
         "keys and libraries that this moment did not have, or that would have expired since: {all}; {fate}"
     );

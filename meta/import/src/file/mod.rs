@@ -6,7 +6,7 @@
 //! 2. If they have commands and the target has keys, for conflicts.
 //! 3. To write them. [`replay`] runs the commands in their [`Replayed`] form, and [`hold`] delays
 //!    all expiry until the end. [`scratch`] has keys that are needed only for a while.
-//! 4. To compare them with the target, unless the [`evidence`] of a sample is enough.
+//! 4. To compare them with the target, as far as they are [`evidence`] of the values.
 //!
 //! [`surplus`] finds what only the target has, for the restore of a backup.
 
@@ -24,9 +24,10 @@ mod surplus;
 pub use surplus::{Coverage, Extra, Surplus};
 
 use crate::census::Census;
-use crate::compare::{Depth, Differences, exist};
+use crate::compare::{Differences, EXTRA, exist};
 use crate::expiry::hash;
 use crate::lane::Lane;
+use crate::own::{OwnKeys, TargetScan};
 use crate::progress::{Phase, Progress};
 use crate::snapshot::Snapshot;
 use crate::state::State;
@@ -35,7 +36,7 @@ use crate::write::{Existing, conflict};
 use crate::{ImportError, OnConflict, Result, Settings, Shared, functions, reconcile};
 use codis_replication::rdb::{Event, Key};
 use codis_replication::replay::Replayed;
-use evidence::{Comparison, Sample, stated};
+use evidence::{Comparison, stated};
 use input::Part;
 use keys::{Finder, written};
 use records::{Outline, Record, Records};
@@ -63,7 +64,11 @@ pub async fn import_file(path: &Path, settings: &Settings, progress: Arc<Progres
             "{path} ends {cut}. That end was never completely written, and is left out"
         ));
     }
-    import_parts(parts, outline, settings, progress, reconcile::note_other_keys).await
+    let own = match settings.on_conflict {
+        OnConflict::Replace => OwnKeys::scan(settings).await?,
+        OnConflict::Stop | OnConflict::Skip => OwnKeys::default(),
+    };
+    import_parts(parts, outline, settings, progress, own).await
 }
 
 /// The same for an RDB file that the caller has just written. It is not searched for damage first,
@@ -77,7 +82,8 @@ pub async fn import_own_file(
     progress: Arc<Progress>,
 ) -> Result<()> {
     progress.add_source("the backup");
-    import_parts(vec![Part::open(path)?], Outline::default(), settings, progress, |_| {}).await
+    let (parts, own) = (vec![Part::open(path)?], OwnKeys::default());
+    import_parts(parts, Outline::default(), settings, progress, own).await
 }
 
 async fn import_parts(
@@ -85,24 +91,23 @@ async fn import_parts(
     outline: Outline,
     settings: &Settings,
     progress: Arc<Progress>,
-    before_verdict: fn(&Shared),
+    own: OwnKeys,
 ) -> Result<()> {
     let state = State { census: settings.prepare_target().await?, ..State::default() };
-    let shared = Shared::new(settings, progress, (state, Default::default(), Default::default()));
+    let shared = Shared::new(settings, progress, (state, Default::default(), own));
     let files = Files { shared, parts, outline };
     if files.outline.has_commands && !files.shared.was_empty() {
         files.meet_conflicts().await?;
     }
-    let (mut replay, mut sample) = (Replay::new(&files.shared), Sample::default());
-    let written = files.write(&mut replay, &mut sample).await;
+    let mut replay = Replay::new(&files.shared);
+    let written = files.write(&mut replay).await;
     // Also after an error, because the target has the keys.
     written.and(replay.release().await)?;
     files.shared.progress.source(0, |source| source.phase = Phase::Ended);
     if files.shared.progress.has_troubles() {
         return Ok(());
     }
-    before_verdict(&files.shared);
-    files.judge(sample).await
+    files.judge().await
 }
 
 /// The keys and the function libraries of an RDB file that the target has with other values. `None`
@@ -117,8 +122,7 @@ pub async fn conflicts(path: &Path, settings: &Settings) -> Result<Option<Differ
     if is_empty && lane.call(0, &[b"FUNCTION", b"LIST"]).await?.into_list().is_empty() {
         return Ok(None);
     }
-    let (mut comparison, mut libraries) =
-        (Comparison::new(&files.shared, Depth::Values), Vec::new());
+    let (mut comparison, mut libraries) = (Comparison::new(&files.shared), Vec::new());
     comparison.allows_missing = true;
     let take = async |record: Record<'_>| {
         let Record::Snapshot(event) = record else { return Ok(()) };
@@ -204,7 +208,10 @@ impl Files {
                 let is_there = exist(&mut lane, database, &keys).await?;
                 for (key, _) in keys.iter().zip(is_there).filter(|(_, is_there)| *is_there) {
                     match shared.on_conflict {
-                        OnConflict::Replace => deletes.add(&[b"UNLINK", key]),
+                        OnConflict::Replace => {
+                            shared.own.note_written(database, key);
+                            deletes.add(&[b"UNLINK", key]);
+                        }
                         _ => conflict(shared, database, key)?,
                     }
                 }
@@ -217,7 +224,7 @@ impl Files {
         .await
     }
 
-    async fn write(&self, replay: &mut Replay<'_>, sample: &mut Sample) -> Result<()> {
+    async fn write(&self, replay: &mut Replay<'_>) -> Result<()> {
         let (shared, holds) = (&self.shared, self.outline.has_commands);
         let mut snapshot = None;
         let mut lane = Lane::new(shared.proxies.clone(), 0);
@@ -241,7 +248,12 @@ impl Files {
                     snapshot.get_or_insert_with(begin).take_key(scratch::DATABASE, key);
                 }
                 Record::Snapshot(mut event) => {
-                    self.prepare(&mut event, replay, sample)?;
+                    // Its expiry is delayed if commands follow.
+                    if let (Event::Key(key), true) = (&mut event, holds)
+                        && let Some(database) = self.database_of(key)
+                    {
+                        replay.hold.snapshot_key(database, key)?;
+                    }
                     let snapshot = snapshot.get_or_insert_with(begin);
                     snapshot.take(event);
                     if snapshot.is_full() {
@@ -273,9 +285,6 @@ impl Files {
                         if keys.is_empty() && place.database().is_some() {
                             replay.unknown(words[0]);
                         }
-                        for (database, key) in written(&keys) {
-                            sample.command(database, key, &words);
-                        }
                         replay.run(words, &keys).await?;
                     }
                 }
@@ -287,55 +296,50 @@ impl Files {
         replay.flush().await
     }
 
-    /// Adds a part of a snapshot to the sample. Delays its expiry if commands follow.
-    fn prepare(
-        &self,
-        event: &mut Event<'_>,
-        replay: &mut Replay<'_>,
-        sample: &mut Sample,
-    ) -> Result<()> {
-        match event {
-            Event::Value { bytes, last } => sample.value(bytes, *last),
-            Event::Key(key) => {
-                let Some(database) = self.database_of(key) else { return Ok(()) };
-                sample.key(database, key);
-                if self.outline.has_commands {
-                    replay.hold.snapshot_key(database, key)?;
+    /// Gives the verdict.
+    async fn judge(&self) -> Result<()> {
+        let (shared, mut lane) = (&self.shared, Lane::new(self.shared.proxies.clone(), 0));
+        shared.progress.is_judging.store(true, Relaxed);
+        let (mut differences, built) = self.compare().await?;
+        if shared.is_exact || shared.own.is_any_replaced() {
+            self.settle_other_keys(&mut lane, &mut differences).await?;
+        }
+        let now = Census::take(&mut lane).await?;
+        let losses = Census::losses(shared.census.as_ref(), now.as_ref());
+        match losses.clone() {
+            _ if built == 0 || differences.count > 0 => {}
+            Some(why) => return Err(ImportError::Unproven(why)),
+            None => shared.progress.note(format!(
+                "the file does not have the values of {built} keys, because its commands build \
+                 them. The target has run all of these commands, and has lost no key"
+            )),
+        }
+        reconcile::verdict(differences, losses)
+    }
+
+    /// Deletes or names the keys that the target had before, and that the file lacks. They may be
+    /// what is left of an older copy.
+    async fn settle_other_keys(&self, lane: &mut Lane, found: &mut Differences) -> Result<()> {
+        let Shared { own, scope, progress, is_exact, .. } = &*self.shared;
+        let mut scan = TargetScan::new(lane, scope).await?;
+        while let Some((database, keys)) = scan.next().await? {
+            let mut deletes = Pipeline::default();
+            for key in keys.iter().filter(|key| own.has(database, key)) {
+                match is_exact {
+                    true => deletes.add(&[b"UNLINK", key]),
+                    false => found.add(database, key, EXTRA),
                 }
             }
-            _ => {}
+            for reply in lane.ask(database, &deletes).await? {
+                let deleted = ImportError::of_target(reply)?.integer().unwrap_or(0);
+                progress.compared.deleted.fetch_add(deleted.unsigned_abs(), Relaxed);
+            }
         }
         Ok(())
     }
 
-    /// Gives the verdict.
-    async fn judge(&self, sample: Sample) -> Result<()> {
-        let shared = &self.shared;
-        let counts = (!self.outline.has_commands).then_some(&sample.counts);
-        let doubt =
-            reconcile::doubt(&mut Lane::new(shared.proxies.clone(), 0), shared, counts).await?;
-        let depth = reconcile::depth(shared, doubt.as_ref());
-        let mut differences = Differences::default();
-        if depth < Depth::Values {
-            differences = sample.compare(shared).await?;
-        }
-        if depth > Depth::Sample && differences.count == 0 {
-            let built;
-            (differences, built) = self.compare(depth).await?;
-            match &doubt {
-                _ if built == 0 || differences.count > 0 => {}
-                Some(doubt) => return Err(ImportError::Unproven(doubt.why.clone())),
-                None => shared.progress.note(format!(
-                    "the file does not have the values of {built} keys, because its commands build \
-                     them. The target has run all of these commands, and has lost no key"
-                )),
-            }
-        }
-        reconcile::verdict(differences, doubt)
-    }
-
     /// Compares every key whose value the file has. Also returns the number of the others.
-    async fn compare(&self, depth: Depth) -> Result<(Differences, usize)> {
+    async fn compare(&self) -> Result<(Differences, usize)> {
         // The position of the last command for each key.
         let mut last: HashMap<u64, u64> = HashMap::new();
         if self.outline.has_commands {
@@ -348,7 +352,7 @@ impl Files {
             .await?;
         }
         let shared = &self.shared;
-        let mut comparison = Comparison::new(shared, depth);
+        let mut comparison = Comparison::new(shared);
         let take = async |record: Record<'_>| {
             match record {
                 Record::Snapshot(event) => {

@@ -28,6 +28,12 @@ enum Malformed {
     UnknownRest,
     #[error("the file is incomplete")]
     Incomplete,
+    #[error(
+        "it is damaged after byte {0} of its commands: the length of an argument reaches past the \
+         end of the file, although other commands follow it. Correct that length by hand, because \
+         redis-check-aof would cut them off"
+    )]
+    Length(u64),
     #[error("it has only zeros")]
     Zeros,
     #[error("it ends {0}, although it is not the last part")]
@@ -360,6 +366,9 @@ impl<'a> Records<'a> {
             State::Snapshot => return Err(Malformed::Incomplete),
             State::Behind if !is_mark && !self.behind.trim_ascii().is_empty() => {
                 return Err(Malformed::UnknownRest);
+            }
+            State::Commands if self.commands.hides_commands() => {
+                return Err(Malformed::Length(self.commands.offset()));
             }
             _ if self.before_multi.is_some() => Some("in the middle of a transaction"),
             State::Commands if self.commands.buffered() > 0 => Some("in the middle of a command"),

@@ -3,7 +3,6 @@
 
 mod values;
 
-use crate::census::Count;
 use crate::commands::Commands;
 use crate::lane::{PATIENCE, PAUSE, Replies};
 use crate::server::Server;
@@ -33,6 +32,8 @@ pub(crate) struct Origin {
     socket: Option<(Socket, String)>,
     /// The next replies have values of keys.
     expects_values: bool,
+    /// Its reads only serve a comparison.
+    is_comparing: bool,
     /// How many keys are read together: more as long as they are small.
     keys: usize,
     /// Whether it is a node of a Redis Cluster; `None` until it was asked.
@@ -69,6 +70,7 @@ impl Origin {
             name: String::new(),
             socket: None,
             expects_values: false,
+            is_comparing: false,
             keys: 1,
             is_cluster: None,
             evicted: None,
@@ -124,6 +126,9 @@ impl Origin {
             if let Some(error) = passing(&[wire::call(&mut socket, name).await?]) {
                 return Err(io::Error::other(error.to_owned()));
             }
+        }
+        if self.is_comparing {
+            wire::spare_idle_times(&mut socket).await?;
         }
         if self.is_cluster == Some(true) {
             // A master that has become a replica redirects reads otherwise.
@@ -207,18 +212,17 @@ impl Origin {
         Ok(matches!(reply, Value::Error(why) if says(&why)))
     }
 
-    /// The databases that are copied and have keys, with their counts.
-    pub(crate) async fn counts(&mut self) -> Result<Vec<(u64, Count)>> {
+    /// The databases that are copied and have keys.
+    pub(crate) async fn databases(&mut self) -> Result<Vec<u64>> {
         let info = self.call(&[b"INFO", b"keyspace"]).await?.into_text();
-        let copied = keyspace(&info).filter(|(database, _)| self.has(*database));
-        let counts =
-            Vec::from_iter(copied.map(|(database, counts)| (database, Count::parse(counts))));
-        if !counts.is_empty() || !self.source.history().is_empty() {
-            return Ok(counts);
+        let listed = keyspace(&info).map(|(database, _)| database);
+        let copied = Vec::from_iter(listed.filter(|database| self.has(*database)));
+        if !copied.is_empty() {
+            return Ok(copied);
         }
-        // Without a snapshot, only a scan shows that it is empty. Some services shorten INFO.
+        // Only a scan shows that it is empty. Some services shorten INFO.
         match self.source.server().database.or(info.contains("# Keyspace").then_some(0)) {
-            Some(database) => Ok(vec![(database, Count::default())]),
+            Some(database) => Ok(vec![database]),
             None => Err(self
                 .failed("INFO does not list its databases: name each, as in redis://HOST:PORT/0")),
         }

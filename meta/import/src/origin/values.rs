@@ -28,9 +28,9 @@ pub(crate) struct Copy {
 }
 
 impl Origin {
-    /// Makes the next [`Self::copy`] assume that keys are large.
-    pub(crate) fn read_singly(&mut self) {
-        self.keys = 1;
+    /// From now on, [`Self::copy`] needs no offsets. The next one assumes that keys are large.
+    pub(crate) fn begin_comparison(&mut self) {
+        (self.keys, self.is_comparing, self.socket) = (1, true, None);
     }
 
     /// Reads some of these keys, and removes them from the end of the list.
@@ -40,7 +40,7 @@ impl Origin {
         keys: &mut Vec<Vec<u8>>,
     ) -> Result<Vec<Copy>> {
         let some = keys.split_off(keys.len().saturating_sub(self.keys));
-        let (copies, most) = match self.source.history().is_empty() {
+        let (copies, most) = match self.is_comparing || self.source.history().is_empty() {
             _ if some.is_empty() => return Ok(Vec::new()),
             true => (self.copy_plainly(database, some).await?, PLAIN_KEYS),
             false => (self.copy_with_offsets(database, some).await?, READ_KEYS),

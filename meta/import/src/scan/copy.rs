@@ -23,7 +23,7 @@ pub(crate) async fn copy_libraries(shared: &Shared, origin: &mut Origin) -> Resu
 /// Copies every key that exists all the while. `source` is its number in the progress.
 pub(crate) async fn copy_all(shared: &Shared, origin: &mut Origin, source: usize) -> Result<()> {
     let (server, mut lane) = (origin.source.server(), Lane::new(shared.proxies.clone(), source));
-    for (database, _) in origin.counts().await? {
+    for database in origin.databases().await? {
         let to = shared.scope.database(database);
         let (mut cursor, mut keys, mut items) = (Some(b"0".to_vec()), Vec::new(), Vec::new());
         while cursor.is_some() || !keys.is_empty() || !items.is_empty() {

@@ -10,22 +10,23 @@ mod notifications;
 pub(crate) use copy::{copy_all, copy_keys, copy_libraries};
 
 use crate::census::Census;
-use crate::compare::{Depth, Differences};
 use crate::key_log::KeyLog;
 use crate::lane::{Lane, PAUSE};
 use crate::live::{Ended, Live, QUIET, stopped};
 use crate::origin::Origin;
 use crate::progress::Phase;
+use crate::reconcile::Extent;
 use crate::verify::{Extras, Suspects, Verifier};
 use crate::{ImportError, Outcome, Result, Shared, overlap, reconcile};
 use codis_conventions::info::{fields, part};
 use notifications::Notifications;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::sleep;
 
 /// Copies one source, until it is told to stop.
 pub(crate) async fn run(live: Live, mut origin: Origin) -> Result<Ended> {
-    let Live { shared, server, number, stop } = &live;
+    let Live { shared, server, number, stop, .. } = &live;
     let slots = origin.slots().await?;
     // Only with --exact, an operator has accepted a source that changed before this run.
     let first = shared.state.lock().scanned.get(&server.name()).cloned();
@@ -98,32 +99,23 @@ pub(crate) async fn finish(shared: &Shared, mut origins: Vec<Origin>) -> Result<
         return Ok(Outcome::Writers);
     }
     shared.progress.note("comparing all data, because notifications can be lost".to_owned());
-    *shared.progress.depth.lock() = Some(Depth::Values);
+    shared.progress.is_judging.store(true, Relaxed);
     if let Some(owners) = shared.owners.get() {
         overlap::find(owners, &shared.scope).await?;
     }
     overlap::find_merged(&mut origins, &shared.scope).await?;
     // The keys of a source that this run lacks would count as deleted.
     let has_all = shared.state.lock().scanned.len() == origins.len();
-    origins.iter_mut().for_each(Origin::read_singly);
-    let mut verifier = Verifier {
-        lane: Lane::new(shared.proxies.clone(), 0),
-        origins,
-        scope: &shared.scope,
-        is_skipped: &|database, key| shared.is_skipped(database, key),
-        repairs: Some(shared),
-        depth: Depth::Values,
-        compared: &shared.progress.compared,
-        differences: Differences::default(),
-    };
-    let census = Census::take(&mut verifier.lane).await?;
+    let census = Census::take(&mut Lane::new(shared.proxies.clone(), 0)).await?;
+    let mut verifier = Verifier::of_import(shared, origins, Extent::of(shared, census.as_ref()));
+    verifier.repairs = true;
     if shared.is_exact {
         verifier.target(Extras::Delete).await?;
     } else {
         let extras = if has_all { Extras::Delete } else { Extras::Name };
         deleted_keys(shared, &mut verifier, extras).await?;
-        if !shared.own.are_replaced() {
-            reconcile::note_other_keys(shared);
+        if verifier.differences.count == 0 {
+            verifier.target(Extras::Name).await?;
         }
     }
     verifier.sources().await?;
@@ -138,7 +130,7 @@ pub(crate) async fn finish(shared: &Shared, mut origins: Vec<Origin>) -> Result<
     }
     if verifier.differences.count == 0 && (doubt.is_some() || is_uncounted) {
         // Keys may have changed on either side since they were compared.
-        verifier.repairs = None;
+        verifier.repairs = false;
         shared.progress.compared.restart();
         verifier.sources().await?;
     }

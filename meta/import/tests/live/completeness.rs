@@ -20,18 +20,48 @@ fn verdict_after(bench: &mut Bench, damage: impl FnOnce(&mut Redis)) -> (u64, St
 }
 
 #[test]
-fn a_sample_is_enough_if_nothing_raises_a_doubt() {
+fn all_keys_are_compared_before_an_import_is_live_and_not_again_at_its_end() {
     let bench = Bench::new();
     fill(&mut bench.source.client());
+    let keys = bench.source.client().run("DBSIZE").integer() as u64;
     let running = bench.start_live();
     let progress = running.progress.clone();
+    assert!(progress.seen().compared >= keys, "{:?}", progress.seen());
+    bench.source.client().run("CONFIG RESETSTAT");
     assert_eq!(bench.end(running).expect("nothing failed"), DONE);
-    let seen = progress.seen();
-    assert!((1000..2000).contains(&seen.compared) && seen.notes.is_empty(), "{seen:?}");
+    assert!(!bench.source.client().run("INFO commandstats").text().contains("cmdstat_dump"));
+    assert_eq!(progress.seen().notes, [""; 0]);
 }
 
 #[test]
-fn one_missing_key_is_found_by_the_counts_and_with_a_filter() {
+fn a_repeated_import_names_the_keys_that_the_source_has_deleted_and_exact_deletes_them() {
+    for scans in [false, true] {
+        let mut bench = Bench::new();
+        let (mut source, mut target) = bench.clients();
+        source.run("SET kept 2");
+        target.run("MSET kept 1 deleted 1");
+        (bench.settings.on_conflict, bench.settings.scans) = (OnConflict::Replace, scans);
+        let refusal = bench.end(bench.start_live()).expect_err("a key is back").to_string();
+        assert!(refusal.contains("The source lacks 1 of them"), "{refusal}");
+        bench.settings.is_exact = true;
+        assert_eq!(bench.end(bench.start_live()).expect("nothing failed"), DONE);
+        assert_eq!(bench.differences(), [""; 0]);
+    }
+}
+
+#[test]
+fn keys_of_the_other_applications_of_a_target_are_no_difference() {
+    let bench = Bench::new();
+    let (mut source, mut target) = bench.clients();
+    source.run("SET copied 1");
+    target.run("SET before 1");
+    let running = bench.start_live();
+    target.run("SET meanwhile 1");
+    assert_eq!(bench.end(running).expect("nothing failed"), DONE);
+}
+
+#[test]
+fn one_missing_key_is_found_with_and_without_a_filter() {
     for patterns in [Vec::new(), vec!["string:*".to_owned()]] {
         let mut bench = Bench::new();
         bench.settings.scope = Scope::new(patterns, [].into()).expect("valid");
@@ -62,11 +92,17 @@ fn a_target_that_has_evicted_or_restarted_is_compared_in_full() {
 }
 
 #[test]
-fn verify_finds_one_changed_value_and_one_extra_key() {
-    let mut bench = Bench::new();
-    bench.settings.verify = true;
-    let changed = |target: &mut Redis| drop(target.client().run("MSET string:77 other extra 1"));
-    assert_eq!(verdict_after(&mut bench, changed).0, 2);
+fn a_changed_value_a_changed_expiry_and_an_extra_key_are_found_with_and_without_tracking() {
+    for (verify, refuses_tracking) in [(false, false), (true, false), (false, true)] {
+        let mut bench = Bench::new();
+        bench.settings.verify = verify;
+        if refuses_tracking {
+            bench.target.client().run("ACL SETUSER default -client");
+        }
+        let lines = ["MSET string:77 other extra 1", "EXPIRE string:78 9000"];
+        let changed = |target: &mut Redis| drop(target.client().pipeline(&lines));
+        assert_eq!(verdict_after(&mut bench, changed).0, 3, "{verify} {refuses_tracking}");
+    }
 }
 
 #[test]
@@ -147,7 +183,10 @@ fn a_key_that_the_source_creates_later_is_not_merged_with_the_targets_own() {
         bench.settings.on_conflict = on_conflict;
         let (mut source, mut target) = bench.clients();
         source.run("CONFIG SET repl-diskless-sync-delay 0");
-        target.run("MSET counter 100 other 1");
+        target.run("SET counter 100");
+        if on_conflict != OnConflict::Replace {
+            target.run("SET other 1");
+        }
         assert_eq!(bench.end(bench.start_live()).expect("nothing failed"), DONE);
         let running = bench.resume();
         source.pipeline(&["INCR counter", "INCR counter"]);
@@ -160,19 +199,5 @@ fn a_key_that_the_source_creates_later_is_not_merged_with_the_targets_own() {
             }
         }
         assert_eq!(target.run("GET counter"), Value::bulk(expected), "{on_conflict:?}");
-    }
-}
-
-#[test]
-fn a_repeated_import_says_that_deleted_keys_may_be_left() {
-    let mut bench = Bench::new();
-    bench.settings.on_conflict = OnConflict::Replace;
-    bench.source.client().pipeline(&["CONFIG SET repl-diskless-sync-delay 0", "MSET a 1 b 1"]);
-    for (line, is_said) in [("PING", false), ("SET a 2", false), ("DEL b", true)] {
-        bench.source.client().run(line);
-        let running = bench.start_live();
-        let progress = running.progress.clone();
-        assert_eq!(bench.end(running).expect("nothing failed"), DONE);
-        assert_eq!(progress.seen().notes.concat().contains("are still there"), is_said, "{line}");
     }
 }

@@ -516,7 +516,7 @@ fn a_replicas_data_is_copied_to_the_databases_that_clients_of_its_master_use() {
 }
 
 #[test]
-fn an_import_that_copies_a_snapshot_again_says_that_deleted_keys_may_be_left() {
+fn an_import_that_copies_a_snapshot_again_names_the_deleted_keys_that_are_left() {
     let bench = Bench::new();
     let (mut source, mut target) = bench.clients();
     source.run("SET kept 1");
@@ -524,8 +524,8 @@ fn an_import_that_copies_a_snapshot_again_says_that_deleted_keys_may_be_left() {
     target.run("SET deleted 1");
     std::fs::write(&bench.settings.state, r#"{"positions":{}}"#).expect("there is room");
     for _ in 0..2 {
-        let ended = bench.end(bench.resume()).expect("nothing failed");
-        assert_eq!(ended, Outcome::Leftovers);
+        let ended = bench.end(bench.resume()).expect_err("a key is left").to_string();
+        assert!(ended.contains("in at least 1 key") && ended.contains("--exact"), "{ended}");
     }
     assert_eq!(bench.differences(), ["key 'deleted' of database 0 is only in the target"]);
 }

@@ -50,10 +50,10 @@ fn writers_are_noticed_and_only_keys_of_the_import_are_deleted() {
         bench.end(bench.start_live_with(Settings { scans: false, ..bench.settings.clone() }));
     assert!(refusal.expect_err("it has no PSYNC").to_string().contains("--scan"));
     source.run("SET gone 1");
+    target.run("SET other 1");
     let ended = while_written(&bench, || bench.end(bench.start_live()));
     assert_eq!(ended.expect("nothing failed"), Outcome::Writers);
     source.run("DEL gone");
-    target.run("SET other 1");
     assert_eq!(bench.end(bench.resume()).expect("nothing failed"), DONE);
     assert_eq!(bench.differences(), ["key 'other' of database 0 is only in the target"]);
 }

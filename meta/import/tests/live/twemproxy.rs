@@ -117,7 +117,7 @@ fn old_copies_stay_behind_and_a_write_beside_the_pool_is_named() {
     assert_eq!(bench.end(running).expect("nothing failed"), DONE);
     let replies = bench.target.client().pipeline(&["DBSIZE", "GET kept"]);
     assert_eq!(replies, [Value::Integer(1), Value::bulk("newer")]);
-    assert!(progress.seen().notes.concat().contains("left out 1 key, such as 'deleted'"));
+    assert!(progress.seen().notes.concat().contains("left out 2 keys"));
 
     let running = start(codis_import::Settings { resume: true, ..bench.settings.clone() });
     holder("stray", false).run("SET stray 1");

@@ -86,7 +86,7 @@ fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     beside.push(".new");
     let beside = PathBuf::from(beside);
     let write = || {
-        let mut file = fs::File::create(&beside)?;
+        let mut file = codis_service::private_file::create(&beside)?;
         file.set_permissions(before.permissions())?;
         // Only root can change the owner. Other users must own the file already.
         if file.metadata()?.uid() != before.uid() || file.metadata()?.gid() != before.gid() {

@@ -49,8 +49,9 @@ settings! {
         /// The user on the Redis servers whose password is product_auth. Empty for the default
         /// user. See docs/operating/security.md#servers-without-a-default-user.
         (Restart, Guard) backend_user: String = String::new();
-        /// The password that clients must give with AUTH before any other command. Empty for none.
-        /// A new password applies to the next AUTH; sessions that are logged in stay so.
+        /// The password that clients must give with AUTH before any other command. If it is empty,
+        /// protected_mode refuses clients on other machines. A new password applies to the next
+        /// AUTH; sessions that are logged in stay so.
         (Live, Secret) session_auth: Secret = Secret::default();
         /// Users and their permissions, in one [[users]] section each: name, passwords (a list of
         /// their SHA-256 in hex) or no_password, commands (rules such as "+@read -keys
@@ -59,8 +60,9 @@ settings! {
         /// session_auth. Users of the metadata group replace those of the same name. See
         /// docs/reference/users.md.
         (Live, Secret) users: Users = Users::default();
-        /// Whether admin_addr (also that of [meta]) is open to this machine only while product_auth
-        /// is empty. See docs/operating/security.md.
+        /// Whether ports without a password serve only this machine: the ports for clients while
+        /// the default user has no password, and admin_addr (also that of [meta]) while
+        /// product_auth is empty. See docs/operating/security.md.
         (Restart, Guard) protected_mode: bool = true;
         /// The address of the admin HTTP pages: host:port, TCP only.
         (Restart, Location) admin_addr: String = "0.0.0.0:11080".into();

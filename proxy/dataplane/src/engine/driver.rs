@@ -34,8 +34,15 @@ impl Engine {
         entrance: Entrance,
     ) -> SessionId {
         let session = self.on_client_open(client, peer);
+        let is_certified =
+            entrance.is_encrypted && !self.core.settings.config.proxy_tls_client_ca.is_empty();
+        self.core.sessions[session].entrance =
+            Entrance { is_remote: entrance.is_remote && !is_certified, ..entrance };
+        if acl::is_protected_from(&self.core, session) {
+            acl::become_default(&mut self.core, session);
+            self.handle_events();
+        }
         let target = &mut self.core.sessions[session];
-        target.entrance = entrance;
         match entrance.port {
             Port::Ordinary => {}
             Port::Cluster => target.flags.insert(Flags::STEERED),

@@ -218,7 +218,11 @@ impl Shard {
     }
 
     pub(super) fn add_client(&mut self, Accepted { socket, client, entrance, named }: Accepted) {
-        let peer = named.or_else(|| options::peer_address(&socket));
+        let direct = options::peer_address(&socket);
+        let is_elsewhere = |it: &SocketAddr| !it.ip().to_canonical().is_loopback();
+        // A load balancer on another machine may name its own loopback address.
+        let is_remote = named.iter().chain(&direct).any(is_elsewhere);
+        let (peer, entrance) = (named.or(direct), Entrance { is_remote, ..entrance });
         let opened = self.engine.run(None, |engine| engine.on_client_enter(client, peer, entrance));
         let Some(session) = opened else {
             self.loads[self.number].fetch_sub(1, Ordering::Relaxed);

@@ -112,6 +112,9 @@ pub(crate) struct Status {
     /// The leader's last verdict: masters answer it, but not this proxy.
     #[serde(skip)]
     pub(super) failing: bool,
+    /// The id of the metadata group that the topology is from; 0 if there is none.
+    #[serde(skip)]
+    pub(super) cluster: u64,
 }
 
 /// A topology from the group.
@@ -240,7 +243,7 @@ impl Link {
         let (sender, orders) = mpsc::unbounded_channel();
         let (done, outcomes) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
-            status: watch::Sender::new(Status { acked_epoch: epoch, ..Status::default() }),
+            status: watch::Sender::new(Status { acked_epoch: epoch, cluster, ..Status::default() }),
             received: watch::Sender::new(None),
             stats: watch::Sender::new(None),
             demand: watch::Sender::default(),

@@ -159,7 +159,7 @@ impl<'a> Session<'a> {
             shared.peers.send_replace(Listed::from_leader(list));
         }
         session.hand_on()?;
-        shared.status.send_modify(|status| status.acked_epoch = acked);
+        shared.status.send_modify(|status| (status.acked_epoch, status.cluster) = (acked, cluster));
         Ok(session)
     }
 

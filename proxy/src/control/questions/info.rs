@@ -253,6 +253,8 @@ fn proxy(fields: &mut Fields, state: &State, snapshot: &Snapshot) {
         topology.slots.iter().filter(|slot| wanted(&slot.state)).count()
     };
     fields.put("product_name", &snapshot.config.product_name);
+    let id = snapshot.link.as_ref().map_or(0, |link| link.cluster);
+    fields.put("product_id", format_args!("{id:016x}"));
     fields.put("token", facts.token.get());
     fields.put("admin_addr", &facts.admin_addr);
     fields.put("proxy_addr", &facts.proxy_addr);

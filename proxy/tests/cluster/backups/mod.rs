@@ -163,9 +163,11 @@ fn after_a_flushall_the_list_names_the_time_that_restores_all_data() {
     assert_eq!(flush["command"], "FLUSHALL");
     let (from, before) = (from(&url), flush["before"].as_str().expect("a time"));
     assert_eq!(exported(&bed.admin, &format!("{from} --at \"{at_first}\"")), early);
-    assert_eq!(exported(&bed.admin, &from).into_keys().collect::<Vec<_>>(), [(0, "after".into())]);
-    let latest = bed.admin.try_run(&format!("backup restore {from}")).out;
-    assert!(latest.contains(&format!("the data before it is --at '{before}'")), "{latest}");
+    let refusal = bed.admin.refused(&format!("backup restore {from} --exact --confirm"));
+    assert!(refusal.contains(&format!("the data before it is --at '{before}'")), "{refusal}");
+    let (_, newest) = refusal.split_once("the newest data is ").expect("it offers both");
+    let newest = exported(&bed.admin, &format!("{from} {}", newest.trim().replace('\'', "\"")));
+    assert_eq!(newest.into_keys().collect::<Vec<_>>(), [(0, "after".into())]);
     let restore = format!("backup restore {from} --at \"{before}\"");
     assert!(bed.admin.refused(&restore).contains("--confirm"));
     assert_eq!(content(&mut client).len(), 1);

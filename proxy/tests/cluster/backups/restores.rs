@@ -1,8 +1,11 @@
 //! A restore gives what was asked for, and names what it leaves out.
 
 use super::{Folder, caught_up, content, files, fill, from, write};
+use crate::authority::{Authority, Identity};
 use crate::bed::{Bed, HALVES, PROXY, json, meta, patient};
-use codis_testbed::{MemberOptions, Redis, RedisOptions, eventually, release_for};
+use codis_testbed::{
+    MemberOptions, Proxy, Redis, RedisOptions, eventually, free_port, release_for,
+};
 use std::fs;
 use std::path::Path;
 
@@ -133,4 +136,37 @@ fn a_product_of_newer_releases_gets_all_data() {
         ));
         assert_eq!(content(&mut new.proxies[0].client()), content(&mut client), "{release}");
     }
+}
+
+#[test]
+fn a_restore_and_an_import_write_only_to_their_own_product_also_through_tls() {
+    let (bed, other, store) = (Bed::without_proxies(), Bed::start(1), Folder::new());
+    let mut stranger = other.proxies[0].client();
+    write(&mut stranger, &["SET trial 1"]);
+    // Both products have one name, and this proxy announces the address of the other's.
+    let (authority, tls_port) = (Authority::new(), free_port());
+    let Identity { certificate, key } = authority.sign("proxy");
+    let mut options = bed.proxy_options().set(&format!(
+        "proxy_tls_addr = '127.0.0.1:{tls_port}'\nproxy_tls_certificate = {certificate:?}\n\
+         proxy_tls_key = {key:?}"
+    ));
+    options.args.push(format!("--host-proxy={}", other.proxies[0].address()));
+    let proxy = Proxy::start(&options);
+    let mut client = proxy.client();
+    eventually("it serves", || client.run("SET order 1").error().is_none());
+    bed.admin.run(&format!("backup create --to {} --wait", store.url()));
+    write(&mut client, &["DEL order"]);
+
+    let restore = format!("backup restore {} --exact --confirm", from(&store.url()));
+    let source = Redis::start();
+    for line in [restore.clone(), format!("import --exact --from {}", source.address())] {
+        let refusal = bed.admin.refused(&line);
+        assert!(refusal.contains("which the metadata group does not list"), "{refusal}");
+    }
+    let both = format!("--to {} --to {}", proxy.address(), other.proxies[0].address());
+    assert!(bed.admin.refused(&format!("{restore} {both}")).contains("and not one of the product"));
+    let through_tls = format!("{restore} --cacert {}", authority.ca().display());
+    eventually("the leader knows the port", || bed.admin.try_run(&through_tls).code == Some(0));
+    assert_eq!(client.run("GET order").text(), "1");
+    assert_eq!(stranger.run("KEYS *").items(), [codis_testbed::Value::bulk("trial")]);
 }

@@ -23,9 +23,17 @@ const GENPASS_BITS: (i64, i64) = (256, 4096);
 const USERS_UNKNOWN: &str =
     "LOADING the proxy does not know the product's users yet: it waits for the metadata group";
 
-/// The error for a session that has not logged in: `text`, unless nobody can yet.
-pub(crate) fn unless_loading<'a>(core: &Core, text: &'a str) -> &'a str {
-    if core.central.are_known() { text } else { USERS_UNKNOWN }
+/// Begins with the code of Redis's protected mode.
+const DENIED: &str = "DENIED The proxy is in protected mode: its default user has no password, so it \
+                      serves only clients on the loopback interface. Set session_auth in its \
+                      configuration, or log in as a user with a password. If no one else can reach \
+                      the proxy, set protected_mode = false and restart it.";
+
+/// Whether protected mode lets this session in only with a password.
+pub(crate) fn is_protected_from(core: &Core, session: SessionId) -> bool {
+    core.sessions[session].entrance.is_remote
+        && core.settings.config.protected_mode
+        && core.users.get(0).needs_no_password()
 }
 
 /// The name and the password in AUTH.
@@ -76,9 +84,27 @@ fn acl_cat(request: &Request<'_>, out: &mut Vec<u8>) -> Result<(), String> {
 pub(crate) struct Access {
     pub(super) failed_logins: Failures,
     pub(super) failed_tls: Failures,
+    /// The requests that protected mode has refused.
+    pub(super) protected: Failures,
 }
 
 impl Access {
+    /// The error for a session that has not logged in: `usual`, unless that would not name the
+    /// cause.
+    pub(crate) fn refusal(
+        &mut self,
+        core: &Core,
+        session: SessionId,
+        usual: &'static str,
+    ) -> &'static str {
+        if is_protected_from(core, session) {
+            self.note_protected(core, session);
+            return DENIED;
+        }
+        let is_sentinel = core.sessions[session].entrance.port == Port::Sentinel;
+        if core.central.are_known() || is_sentinel { usual } else { USERS_UNKNOWN }
+    }
+
     pub(crate) fn auth(
         &mut self,
         core: &mut Core,
@@ -86,7 +112,7 @@ impl Access {
         request: &Request<'_>,
     ) -> Answer {
         if request.len() == 2 && core.users.get(0).needs_no_password() {
-            return Err(NO_PASSWORD.into());
+            return Err(self.refusal(core, session, NO_PASSWORD).into());
         }
         let (name, password) = credentials(request).ok_or(SYNTAX)?;
         self.authenticate(core, session, name, password)
@@ -104,6 +130,11 @@ impl Access {
         // An unknown user takes as much computation as a known one.
         let right = users.get(found.unwrap_or(0)).lets_in(password);
         match found {
+            Some(user)
+                if users.get(user).needs_no_password() && is_protected_from(core, session) =>
+            {
+                return Err(self.refusal(core, session, DENIED).into());
+            }
             Some(user) if right => become_user(core, session, user),
             _ if !core.central.are_known() => return Err(USERS_UNKNOWN.into()),
             _ => {
@@ -141,9 +172,9 @@ fn become_user(core: &mut Core, session: SessionId, user: u16) {
 }
 
 /// Sets the user of a new session, or of one that sent RESET.
-pub(super) fn become_default(core: &mut Core, session: SessionId) {
+pub(crate) fn become_default(core: &mut Core, session: SessionId) {
     become_user(core, session, 0);
-    if !core.users.get(0).needs_no_password() {
+    if !core.users.get(0).needs_no_password() || is_protected_from(core, session) {
         core.sessions[session].flags.remove(Flags::AUTHENTICATED);
     }
 }
@@ -176,9 +207,10 @@ pub(crate) fn take_users(core: &mut Core) -> bool {
             }
             continue;
         }
+        let is_open = needs_no_password && !is_protected_from(core, session);
         let target = &mut core.sessions[session];
         target.flags.set(Flags::CHECKED_USER, needs_checks);
-        if target.user == 0 && needs_no_password && target.entrance.port != Port::Sentinel {
+        if target.user == 0 && is_open && target.entrance.port != Port::Sentinel {
             target.flags.insert(Flags::AUTHENTICATED);
         }
     }

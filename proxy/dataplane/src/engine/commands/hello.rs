@@ -8,7 +8,7 @@ use super::local::{NOT_AN_INTEGER, WRONG_PASSWORD, ok};
 use crate::clients::Port;
 use crate::command::CommandId;
 use crate::engine::Engine;
-use crate::engine::commands::acl::{become_default, unless_loading};
+use crate::engine::commands::acl::become_default;
 use crate::engine::commands::local::name_session;
 use crate::engine::core::connections::answers::Answer;
 use crate::engine::core::{Call, Core, Flags, Flow, Lane, Session};
@@ -127,7 +127,7 @@ impl Engine {
             Port::Ordinary | Port::Cluster => target.flags.contains(Flags::AUTHENTICATED),
         };
         if !is_logged_in {
-            return Err(unless_loading(&self.core, HELLO_UNAUTHENTICATED).into());
+            return Err(self.access.refusal(&self.core, session, HELLO_UNAUTHENTICATED).into());
         }
         if let Some(name) = hello.name {
             name_session(&mut self.core, session, name)?;

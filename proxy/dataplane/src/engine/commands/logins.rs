@@ -1,5 +1,5 @@
-//! Logs clients that could not log in or set up TLS: the first one immediately, later ones combined
-//! into one line per interval.
+//! Logs clients that could not log in or set up TLS, or that protected mode has refused: the first
+//! one immediately, later ones combined into one line per interval.
 
 use super::acl::Access;
 use crate::clients::CutReason;
@@ -65,6 +65,13 @@ impl Access {
         self.log_due_failures(core);
     }
 
+    /// Counts a request that protected mode has refused.
+    #[cold]
+    pub(super) fn note_protected(&mut self, core: &Core, session: SessionId) {
+        self.protected.add(core.sessions[session].peer.map(|peer| peer.ip()));
+        self.log_due_failures(core);
+    }
+
     pub(crate) fn on_client_tls_failed(
         &mut self,
         core: &mut Core,
@@ -98,7 +105,7 @@ impl Access {
 
     /// When [`Access::log_due_failures`] is due; `u64::MAX` for never.
     pub(crate) fn due_us(&self) -> u64 {
-        self.failed_logins.due_us().min(self.failed_tls.due_us())
+        self.failed_logins.due_us().min(self.failed_tls.due_us()).min(self.protected.due_us())
     }
 
     /// Writes the lines that are due.
@@ -108,6 +115,16 @@ impl Access {
         }
         if self.failed_tls.due_us() <= core.now_us {
             self.log_failed_tls(core);
+        }
+        if self.protected.due_us() <= core.now_us {
+            let (count, from) = self.protected.take(core.now_us);
+            tracing::warn!(
+                shard = core.shard,
+                count,
+                from,
+                "refused requests from other machines, because clients need no password: set \
+                 session_auth, or protected_mode = false if no one else can reach the proxy"
+            );
         }
     }
 }

@@ -81,7 +81,7 @@ impl Engine {
         if !flags.contains(Flags::AUTHENTICATED)
             && !id.command().flags.intersects(command::Flags::NO_AUTH)
         {
-            let text = acl::unless_loading(&self.core, "NOAUTH Authentication required.");
+            let text = self.access.refusal(&self.core, session, "NOAUTH Authentication required.");
             return Some(self.core.reject(session, id, text));
         }
         if flags.contains(Flags::CHECKED_USER) {

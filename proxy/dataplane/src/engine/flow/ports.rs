@@ -77,7 +77,8 @@ impl Engine {
             (target.protocol, target.flags.contains(Flags::SUBSCRIBED_RESP2));
         let is_open = matches!(id, ids::AUTH | ids::HELLO | ids::QUIT);
         if !is_open && !self.modes.is_logged_in(&self.core, session) {
-            return self.core.reject(session, id, NO_AUTH);
+            let text = self.access.refusal(&self.core, session, NO_AUTH);
+            return self.core.reject(session, id, text);
         }
         if is_listening
             && let Some(flow) = pubsub::refuse_while_subscribed(&mut self.core, session, id)
@@ -140,7 +141,7 @@ impl Engine {
             return self.refuse_unresolved(session, request, LookupError::UnknownCommand);
         }
         let answer = if !self.modes.is_logged_in(&self.core, session) {
-            Err(NO_AUTH.to_owned())
+            Err(self.access.refusal(&self.core, session, NO_AUTH).to_owned())
         } else if target.flags.contains(Flags::SUBSCRIBED_RESP2) {
             Err(pubsub::not_while_subscribed("sentinel"))
         } else {

@@ -17,7 +17,7 @@ const UNAUTHENTICATED_SILENCE_S: u32 = 60;
 
 impl Core {
     pub(crate) fn schedule_sweep(&mut self) {
-        let asks = !self.users.get(0).needs_no_password();
+        let asks = self.settings.config.protected_mode || !self.users.get(0).needs_no_password();
         let unauthenticated = if asks { UNAUTHENTICATED_SILENCE_S } else { 0 };
         let settings = &self.settings;
         let timeouts =

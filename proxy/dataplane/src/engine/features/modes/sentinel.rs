@@ -6,6 +6,7 @@
 
 use super::{Modes, shown};
 use crate::command::{glob_matches_exactly, ids};
+use crate::engine::commands::acl::is_protected_from;
 use crate::engine::core::connections::answers::Answer;
 use crate::engine::core::{Call, Core, Flow};
 use crate::ids::SessionId;
@@ -95,9 +96,11 @@ impl Modes {
             && name == DEFAULT.as_bytes()
             && bool::from(Sha256::digest(password).ct_eq(&Sha256::digest(own)));
         // A user without a password must not open a port that has one.
-        let is_of_user = users.find(name).map(|user| users.get(user)).is_some_and(|user| {
-            user.lets_in(password) && (own.is_empty() || !user.needs_no_password())
-        });
+        let is_open = own.is_empty() && !is_protected_from(core, session);
+        let is_of_user = users
+            .find(name)
+            .map(|user| users.get(user))
+            .is_some_and(|user| user.lets_in(password) && (is_open || !user.needs_no_password()));
         if is_own || is_of_user {
             self.watchers.entry(session).or_default().user = Some(shown(name));
         }
@@ -114,7 +117,7 @@ impl Modes {
 
     /// Whether a session of the Sentinel port may run its commands.
     pub(crate) fn is_logged_in(&self, core: &Core, session: SessionId) -> bool {
-        core.settings.config.proxy_sentinel_auth.is_empty()
+        core.settings.config.proxy_sentinel_auth.is_empty() && !is_protected_from(core, session)
             || self.watchers.get(&session).is_some_and(|watcher| watcher.user.is_some())
     }
 
