@@ -81,7 +81,7 @@ bench-overload: ## Compare an overloaded Redis with one behind a proxy, for clie
 bench-hot-keys: ## Compare one Redis with a proxy that caches hot keys; about seven minutes
 	@scripts/bench-hot-keys.sh
 
-bench-scripts: ## Measure what the checks of script_keys cost the servers; under a minute
+bench-scripts: ## Measure what the checks of scripts cost the servers; under a minute
 	@scripts/bench-scripts.sh
 
 bench-write-acks: ## Compare writes per second with and without write_acks; about a minute

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `make bench-scripts`: what `script_keys` costs the servers. Each script is called through a proxy
-# with two groups, with the settings `off` and `refuse` in turn. Prints medians as Markdown.
+# `make bench-scripts`: what the checks of scripts cost the servers. Each script is called directly
+# on a server, and through a proxy with two groups, in turn. Prints medians as Markdown.
 #
 # CODIS_LOADTEST_BINARY names an existing build, next to the other programs.
 # ROUNDS=51, CALLS=2000, SERVER=redis-server.
@@ -57,21 +57,15 @@ opaque=${queue/"redis.call, ARGV[1]"/"redis.call, ARGV[1]:lower()"}
 many() {
     echo "local all = redis.call('smembers', KEYS[1]) $1"
 }
-redis-cli -u "redis://$proxy" EVAL "for i = 1, 20000 do
-    redis.call('sadd', KEYS[1], 'page:{shop}:' .. i) redis.call('set', 'page:{shop}:' .. i, 1)
-end" 1 "tag:{shop}" >/dev/null
+declare -A addresses=([direct]=$(jq -r '.groups[0].servers[0]' "$scratch/cluster") [checked]=$proxy)
+for target in "${addresses[@]}"; do
+    redis-cli -u "redis://$target" EVAL "for i = 1, 20000 do
+        redis.call('sadd', KEYS[1], 'page:{shop}:' .. i) redis.call('set', 'page:{shop}:' .. i, 1)
+    end" 1 "tag:{shop}" >/dev/null
+done
 singly=$(many "for i = 1, #all do redis.call('touch', all[i]) end")
 batched=$(many "for i = 1, #all, 1000 do redis.call('touch', unpack(all, i, i + 999)) end")
 protected=$(many "for i = 1, #all do redis.pcall('expire', all[i], 9000) end")
-
-# use SETTING: sets script_keys, and checks that the proxy applies it.
-use() {
-    local probe="for i = 1, 20 do redis.call('exists', 'probe' .. i) end" reply found=off
-    admin config set "script_keys=$1"
-    reply=$(redis-cli -u "redis://$proxy" EVAL "$probe" 1 probe)
-    [[ $reply != *"non local key"* ]] || found=refuse
-    [ "$found" = "$1" ] || fail "the proxy does not apply script_keys=$1"
-}
 
 # The CPU time of the servers' main threads so far, in nanoseconds.
 cpu_ns() {
@@ -86,18 +80,18 @@ cpu_ns() {
 # measure TITLE SCRIPT ARGUMENT...: prints the title, and the servers' nanoseconds per call.
 measure() {
     local digest before depth=$((calls < 100 ? calls : 100))
-    digest=$(redis-cli -u "redis://$proxy" SCRIPT LOAD "$2")
+    digest=$(redis-cli -u "redis://$target" SCRIPT LOAD "$2")
     before=$(cpu_ns)
     # redis-benchmark fails at the first error of a call.
-    redis-benchmark -h "${proxy%:*}" -p "${proxy##*:}" -q -c 1 -P "$depth" -n "$calls" \
+    redis-benchmark -h "${target%:*}" -p "${target##*:}" -q -c 1 -P "$depth" -n "$calls" \
         EVALSHA "$digest" "${@:3}" >"$scratch/load" 2>&1 || fail "$1: $(cat "$scratch/load")"
     printf '%s\t%d\n' "$1" "$((($(cpu_ns) - before) / calls))"
 }
 
-settings=(off refuse)
+ways=(direct checked)
 for ((round = 0; round < rounds; round++)); do
-    for setting in "${settings[@]}"; do
-        use "$setting"
+    for way in "${ways[@]}"; do
+        target=${addresses[$way]}
         {
             measure "12 computed keys, with a hash tag" "$queue" 1 "{mail}:id" "{mail}:" data
             measure "the same, with a placement rule" "$queue" 1 bull:mail:id bull:mail: data
@@ -108,20 +102,20 @@ for ((round = 0; round < rounds; round++)); do
             calls=2 measure "the same, in batches" "$batched" 1 "tag:{shop}"
             calls=2 measure "the same, with pcall" "$protected" 1 "tag:{shop}"
             measure "only its KEYS" "$declared" 2 "{user:42}" "{user:42}:count" value
-        } >>"$scratch/$setting"
+        } >>"$scratch/$way"
     done
-    settings=("${settings[1]}" "${settings[0]}")
+    ways=("${ways[1]}" "${ways[0]}")
 done
 
-echo "| The script uses | off, µs | refuse, µs | refuse / off |"
+echo "| The script uses | direct, µs | checked, µs | checked / direct |"
 echo "|---|--:|--:|--:|"
-# median TITLE SETTING
+# median TITLE WAY
 median() {
     grep "^$1"$'\t' "$scratch/$2" | cut -f2 | sort -n | sed -n "$(((rounds + 1) / 2))p"
 }
-cut -f1 "$scratch/off" | awk '!seen[$0]++' | while read -r title; do
-    awk -v title="$title" -v off="$(median "$title" off)" -v on="$(median "$title" refuse)" \
-        'BEGIN { printf "| %s | %.1f | %.1f | %.2f |\n", title, off / 1000, on / 1000, on / off }'
+cut -f1 "$scratch/direct" | awk '!seen[$0]++' | while read -r title; do
+    awk -v title="$title" -v direct="$(median "$title" direct)" -v on="$(median "$title" checked)" \
+        'BEGIN { printf "| %s | %.1f | %.1f | %.2f |\n", title, direct / 1000, on / 1000, on / direct }'
 done
 
 # The sum of some fields of the servers' INFO.
@@ -136,21 +130,21 @@ total() {
 growth() {
     local before
     before=$(total "$1")
-    redis-benchmark -h "${proxy%:*}" -p "${proxy##*:}" -q -c 1 -P "$2" -n "$calls" -r 1000000000 \
+    redis-benchmark -h "${target%:*}" -p "${target##*:}" -q -c 1 -P "$2" -n "$calls" -r 1000000000 \
         EVAL "$3" 1 "{user:42}" >"$scratch/load" 2>&1 || fail "$(cat "$scratch/load")"
     echo $((($(total "$1") - before) / calls))
 }
 
-printf '\n| EVAL with a computed prefix | off, bytes | refuse, bytes |\n|---|--:|--:|\n'
+printf '\n| EVAL with a computed prefix | direct, bytes | checked, bytes |\n|---|--:|--:|\n'
 short="return redis.call('get', KEYS[1]:lower() .. ':n')"
-for setting in off refuse; do
-    use "$setting"
+for way in direct checked; do
+    target=${addresses[$way]}
     {
         growth total_net_input_bytes 1 "$short"
         growth total_net_input_bytes 50 "$short"
         # redis-benchmark puts a random number in the place of `__rand_int__`.
         growth 'used_memory_scripts|used_memory_lua' 50 "$short -- __rand_int__"
-    } >"$scratch/$setting"
+    } >"$scratch/$way"
 done
 printf '%s\n' "sent per call" "the same, in pipelines of 50" "kept per new text" |
-    paste - "$scratch/off" "$scratch/refuse" | sed 's/\t/ | /g; s/.*/| & |/'
+    paste - "$scratch/direct" "$scratch/checked" | sed 's/\t/ | /g; s/.*/| & |/'

@@ -50,6 +50,8 @@ spec:
                   "allowDowntime": false,
                   "allowEviction": false,
                   "allowExpiry": false,
+                  "allowModuleLoss": false,
+                  "allowSeparation": false,
                   "firstServer": "codis-group-1-0.codis-server:6379",
                   "groups": 2,
                   "members": [
@@ -94,7 +96,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: codis-apply-1c0aca5f
+  name: codis-apply-adaa4eda
 spec:
   backoffLimit: 20
   template:
@@ -128,6 +130,8 @@ spec:
                   "allowDowntime": false,
                   "allowEviction": false,
                   "allowExpiry": false,
+                  "allowModuleLoss": false,
+                  "allowSeparation": false,
                   "firstServer": "codis-group-1-0.codis-server:6379",
                   "groups": 2,
                   "members": [

@@ -253,8 +253,8 @@ pub(crate) const LOCAL: &[(&str, &str, &str)] = &[
     (
         "multi",
         "Multi",
-        "with keys on several servers, each server runs its own part: see the setting \
-         `transactions`",
+        "with keys on several servers, it may only read, or set, expire and delete whole keys: see \
+         the setting `transactions`",
     ),
     (
         "exec",

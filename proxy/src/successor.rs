@@ -240,7 +240,7 @@ fn begin(sockets: &[Named]) -> Result<Begun, String> {
     let (stream, its_end) =
         UnixStream::pair().map_err(|error| format!("cannot create a socket: {error}"))?;
     let child = Command::new(&program)
-        .args(command_line::arguments().iter().cloned().skip(1))
+        .args(command_line::arguments().iter().skip(1).cloned())
         .env(VARIABLE, std::process::id().to_string())
         .stdin(Stdio::from(OwnedFd::from(its_end)))
         .spawn()
@@ -256,7 +256,7 @@ fn begin(sockets: &[Named]) -> Result<Begun, String> {
 /// The program to start. After an upgrade, the name that this process was started with leads to the
 /// new release, even if it is a symbolic link.
 fn program() -> io::Result<PathBuf> {
-    let name = command_line::arguments().iter().cloned().next().unwrap_or_default();
+    let name = command_line::arguments().first().cloned().unwrap_or_default();
     if let Some(path) = find(&name, &std::env::var_os("PATH").unwrap_or_default()) {
         return Ok(path);
     }

@@ -14,6 +14,7 @@ mod net;
 pub mod resp;
 mod shutdown;
 mod socket;
+pub mod time_series;
 mod value;
 
 pub use client::{CallError, CallResult, Client, good};

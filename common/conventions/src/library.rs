@@ -9,6 +9,9 @@ pub const BEFORE_LENGTH: &[u8] = b"--codis:";
 /// What separates the checks from the code that calls them.
 pub const AFTER_CHECKS: &[u8] = b";(function() ";
 
+/// A comment in the checks. It changes when the leader has to renew those of earlier releases.
+pub const EDITION: &[u8] = b"--[[edition 2]]";
+
 /// Larger libraries get no checks.
 pub const CHECKED_BYTES_MAX: usize = 999_999;
 
@@ -25,10 +28,9 @@ pub fn original(library: &[u8]) -> &[u8] {
     inner().unwrap_or(library)
 }
 
-/// Whether a library has checks that keep its functions away from the copies of moves. Those of
-/// release 0.5 do not.
+/// Whether a library has the checks of this release.
 #[must_use]
-pub fn guards_copies(library: &[u8]) -> bool {
+pub fn has_current_checks(library: &[u8]) -> bool {
     let checks = memmem::find(library, AFTER_CHECKS).filter(|_| original(library) != library);
-    checks.is_some_and(|end| memmem::find(&library[..end], b"state.copies").is_some())
+    checks.is_some_and(|end| memmem::find(&library[..end], EDITION).is_some())
 }

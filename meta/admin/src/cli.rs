@@ -263,6 +263,30 @@ pub(crate) struct Consent {
     pub(crate) confirm: bool,
 }
 
+/// What a change that moves keys may do. `--confirm` accepts none of it.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct Allow {
+    /// Accept that full servers evict keys to make room
+    #[arg(long = "allow-eviction")]
+    pub(crate) eviction: bool,
+    /// Accept that keys which are used together are separated, so that their requests are refused
+    #[arg(long = "allow-separation")]
+    pub(crate) separation: bool,
+    /// Accept that a database leaves behind the data of modules that is in no key
+    #[arg(long = "allow-module-loss")]
+    pub(crate) module_loss: bool,
+}
+
+/// The confirmation of a change that moves keys.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct MoveConsent {
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) confirm: bool,
+    #[command(flatten)]
+    pub(crate) allow: Allow,
+}
+
 /// Whether a server may be taken over from another metadata group.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct TakeOver {

@@ -1,6 +1,9 @@
 //! Asks for confirmation before changes that cannot be undone.
 
 use crate::Failure;
+use crate::cli::MoveConsent;
+use codis_problems::consent;
+use codis_proto::admin::v1::Harm;
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
 /// The operator's answer to a question.
@@ -26,12 +29,29 @@ pub(crate) fn ask(what: &str, given: bool) -> Result<(), Failure> {
     }
 }
 
-/// Like [`ask`], but continues without a terminal unless `scripts_must_confirm`.
+/// Continues if each of these harms has its flag, or the operator accepts it on the terminal.
+/// Returns whether the operator was asked.
 ///
 /// # Errors
-/// As [`ask`].
-pub(crate) fn ask_if(scripts_must_confirm: bool, what: &str, given: bool) -> Result<(), Failure> {
-    ask(what, given || !scripts_must_confirm && !has_terminal())
+/// A harm is not accepted. With `--confirm`, nobody is asked.
+pub(crate) fn accept(
+    needs: impl Iterator<Item = Harm>,
+    MoveConsent { confirm, allow }: MoveConsent,
+) -> Result<bool, Failure> {
+    let what = |harm| match harm {
+        Harm::Eviction if allow.eviction => None,
+        Harm::Separation if allow.separation => None,
+        Harm::ModuleLoss if allow.module_loss => None,
+        Harm::Eviction => Some((harm, "this makes servers evict keys")),
+        Harm::Separation => Some((harm, "this separates keys that are used together")),
+        _ => Some((harm, "this leaves data of modules behind")),
+    };
+    let open = Vec::from_iter(needs.filter_map(what));
+    if !open.is_empty() && (confirm || !has_terminal()) {
+        let refusals = Vec::from_iter(open.iter().map(|(harm, _)| consent::refusal(*harm).text));
+        return Err(Failure::Said(format!("nothing was done:\n  {}", refusals.join("\n  "))));
+    }
+    open.iter().try_for_each(|(_, what)| ask(what, false)).map(|()| !open.is_empty())
 }
 
 fn has_terminal() -> bool {

@@ -486,9 +486,10 @@ table! { (Severity, Effect, Remedy);
     ServerMarked { server } Note None WipeServer
         "{server} has been in a group, and may belong to another product: if not, --wipe resets it"
         "{server} 曾属于某个组，可能仍属于另一个产品：如果不是，--wipe 会重置它";
-    ServerLosesFunctions { server } Note None None
-        "{server} has function libraries, which those of its master replace"
-        "{server} 上有函数库，它们将被主节点的函数库取代";
+    ServerLosesFunctions { server } Note None WipeServer
+        "{server} has function libraries, which those of its master would replace: save them first. --wipe then \
+         deletes them"
+        "{server} 上有函数库，它们会被主节点的函数库取代：请先保存，再用 --wipe 删除它们";
     PlanHasSilentServer { server, group } Note None CheckServer
         "{server} of group {group} does not answer, so moves from or to that group may wait"
         "组 {group} 的 {server} 没有响应，该组的迁入和迁出可能需要等待";
@@ -649,9 +650,6 @@ table! { (Severity, Effect, Remedy);
     DurabilityOff {} Note DataLoss None
         "with migration_durability = none, moved keys are lost if their new master dies right after a move"
         "migration_durability = none 时，若新的主节点在迁移后立即宕机，迁入的键会丢失";
-    ScriptChecksOff { value } Note DataLoss None
-        "with script_keys = {value}, a script that uses a key of another server gives wrong results without an error"
-        "script_keys = {value} 时，使用其他服务器上的键的脚本会得到错误结果且不报错";
     SparesOff {} Note None None
         "with replace_after = 0, spares do not replace replicas that are down"
         "replace_after = 0 时，备用服务器不会替换宕机的从节点";
@@ -1007,36 +1005,21 @@ table! { (Severity, Effect, Remedy);
         "只要其主节点还有保留键，它也会保留这些键";
 
     // Clients.
-    ScriptUsesKeyElsewhere { client, key, database, advice } Risk DataLoss ListPlacement
-        "a script of {client} uses the key or channel \"{key}\" of database {database} on a server that does not have \
-         it, so its results may be wrong. What helps: {advice}"
-        "{client} 的脚本在不拥有数据库 {database} 的键或频道 \"{key}\" 的服务器上\
-         使用了它，结果可能有误。解决办法：{advice}";
     RequestsRefused { count, command, pattern, database, client, advice } Risk Errors ListPlacement
         "{count} {command} requests of {client} for {pattern} in database {database} were refused, because they need \
          keys of several servers, or their code cannot be checked for that. What helps: {advice}"
         "{client} 针对数据库 {database} 中 {pattern} 的 {count} 个 {command} 请求被拒绝，因为它们需要多台服务器上的键，\
          或其代码无法检查。解决办法：{advice}";
-    ScriptUnchecked { client, script, database, reason, advice } Risk DataLoss ListPlacement
-        "the script {script} of {client} in database {database} may use keys of other servers unnoticed: {reason}. \
-         What helps: {advice}"
-        "{client} 在数据库 {database} 中的脚本 {script} 可能使用其他服务器上的键而不被发现：{reason}。\
-         解决办法：{advice}";
-    LibraryDiffers { library, group, other, count } Note Errors None
+    LibraryDiffers { library, group, other, count } Risk Errors None
         "the function library {library} is not the same in groups {group} and {other} (libraries that differ: \
          {count}). Send a proxy FUNCTION LOAD REPLACE with the right code, or FUNCTION DELETE if it is not needed"
         "函数库 {library} 在组 {group} 和组 {other} 中不一致（不一致的函数库：{count} 个）。请向代理发送带有正确代码的 \
          FUNCTION LOAD REPLACE；若不再需要它，请发送 FUNCTION DELETE";
     FunctionsAwaitChecks { group, reason } Note Errors None
-        "the functions of group {group} have not got the checks of script_keys yet: {reason}. The leader keeps trying. \
+        "the functions of group {group} have not got the checks of their keys yet: {reason}. The leader keeps trying. \
          Until it succeeds, they are refused if several groups have slots. A full server needs some free memory for it"
-        "组 {group} 的函数尚未获得 script_keys 的检查：{reason}。领导者会继续尝试。\
+        "组 {group} 的函数尚未获得对键的检查：{reason}。领导者会继续尝试。\
          在成功之前，若有多个组拥有槽位，这些函数会被拒绝。已满的服务器需要少量空闲内存";
-    ScriptListsUntagged { client, key, database, advice } Note None ListPlacement
-        "a script of {client} lists the keys \"{key}\" of database {database}. It misses those that their own hash \
-         tags put on other servers. If there are such keys: {advice}"
-        "{client} 的脚本列出数据库 {database} 的键 \"{key}\"。它会遗漏位于其他服务器上的带哈希标签的键。\
-         如果存在这样的键：{advice}";
 
     // Backups of the data.
     BackupOverdue { url, since, reason } Risk None ListBackups
@@ -1161,11 +1144,6 @@ table! { (Severity, Effect, Remedy);
         "the rule for {rule} does not apply where earlier rules match: {earlier}. `placement add --replace` removes \
          those that are narrower"
         "{rule} 的规则不适用于更早的规则所匹配的键：{earlier}。`placement add --replace` 会移除其中范围更窄的规则";
-    KeysUnreachable { group, key } Note DataLoss None
-        "group {group} has keys in slots that belong to other groups, so clients will not find them; one is \
-         \"{key}\". `codis-admin import` moves keys to where they belong"
-        "组 {group} 有键位于其他组的槽位，客户端将找不到它们，例如 \"{key}\"。\
-         `codis-admin import` 可将键移到正确的位置";
     KeysMisplaced { server, keys } Note None None
         "{server} has keys that are not in the slots of its group, for example {keys}: scripts have written them \
          without declaring them, or their slots were assigned to another group. They stay where they are"
@@ -1176,21 +1154,6 @@ table! { (Severity, Effect, Remedy);
          scripts use them, add a placement rule before the moves: {commands}"
         "{server} 有不在其组槽位中的键，例如 {keys}：脚本未声明就写入了它们，或其槽位已分配给其他组。它们不随槽位迁移。\
          如果脚本要使用它们，请在迁移之前添加放置规则：{commands}";
-    MoveMissesScriptWrites { server } Note DataLoss None
-        "{server} is older than Redis 5: during the move, a script's write to a key that is in neither KEYS nor ARGV \
-         may be lost. Pause such clients"
-        "{server} 的版本低于 Redis 5：迁移期间，脚本对既不在 KEYS 也不在 ARGV 中的键的写入\
-         可能丢失。请暂停此类客户端";
-    MoveMissesUncheckedWrites { cause } Note DataLoss None
-        "scripts run without checks of their keys ({cause}): during the move, a write to a key that its script does \
-         not declare may be lost. Pause such clients until the move has ended"
-        "有脚本在运行时未检查其键（{cause}）：迁移期间，脚本对未声明的键的写入\
-         可能丢失。请暂停此类客户端，直到迁移结束";
-    MoveMissesCompactions { server } Note DataLoss None
-        "{server} has RedisTimeSeries: during the move, samples that a compaction rule adds may be lost. If you use \
-         such rules, pause their clients"
-        "{server} 加载了 RedisTimeSeries：迁移期间，压缩规则添加的样本可能丢失。\
-         如果使用此类规则，请暂停相关客户端";
     MoveLeavesModuleData { server, database, modules } Note DataLoss None
         "database {database} leaves {server}, which has the modules {modules}. Only keys move: create their other \
          data, such as dictionaries, again afterwards"
@@ -1216,15 +1179,43 @@ table! { (Severity, Effect, Remedy);
     PlanOmitsOffline { count } Note None AssignSlots
         "{count} slots are offline and not part of the plan"
         "{count} 个槽位已离线，不在计划中";
-    PlanAssignsUsed { count } Note DataLoss None
-        "{count} offline slots begin empty at their new group, unless it has had them before"
-        "{count} 个离线槽位在新的组中从空开始，除非该组以前拥有它们";
     PlanCountsMoving { count } Note None None
         "{count} slots are already moving, and count for their target group"
         "{count} 个槽位正在迁移，按其目标组计算";
     PlanDrainsTarget { count, group } Note None ListSlots
         "{count} of them are moving to group {group}: cancel these moves first"
         "其中 {count} 个正在迁往组 {group}：请先取消这些迁移";
+    EvictionNotAllowed {} Note DataLoss None
+        "servers would evict keys to make room: raise their maxmemory, or accept that with --allow-eviction"
+        "服务器会驱逐键以腾出空间：请提高其 maxmemory，或用 --allow-eviction 表示接受";
+    SeparationNotAllowed {} Note Errors ListPlacement
+        "keys that are used together would be separated, and their requests refused: keep them together with a \
+         placement rule, or accept that with --allow-separation"
+        "一起使用的键会被分开，其请求将被拒绝：请用放置规则使它们保持在一起，或用 --allow-separation 表示接受";
+    ModuleLossNotAllowed {} Note DataLoss None
+        "data of modules that is in no key would stay behind: accept that with --allow-module-loss"
+        "不在任何键中的模块数据不会随之迁移：可用 --allow-module-loss 表示接受";
+    HiddenKeysNotAllowed {} Note DataLoss None
+        "`codis-admin slots assign --allow-hidden-keys` assigns slots anyway"
+        "`codis-admin slots assign --allow-hidden-keys` 仍可分配槽位";
+    KeysNeedTheirSlots { group, server, count, commands } Note DataLoss None
+        "group {group} ({server}) has {count} keys that clients would not find. Give the slots to the groups that have \
+         their keys: {commands}. Then repeat this command, or move the slots"
+        "组 {group}（{server}）有 {count} 个键将无法被客户端找到。请把槽位分配给拥有这些键的组：{commands}。\
+         然后重新执行此命令，或迁移槽位";
+    KeysNeedImport { group, server, count } Note DataLoss None
+        "group {group} ({server}) has {count} keys that clients would not find, in slots that another group needs. \
+         Take its servers out with `codis-admin group del`, assign the slots, and copy the keys with \
+         `codis-admin import --from {server}`"
+        "组 {group}（{server}）有 {count} 个键将无法被客户端找到，而其他组也需要这些槽位。请用 `codis-admin group del` \
+         移出该组的服务器，分配槽位，再用 `codis-admin import --from {server}` 复制这些键";
+    KeysOnTwoGroups { group, server, count } Note DataLoss None
+        "group {group} ({server}) has {count} keys that clients would not find, and other groups have keys in the same \
+         slots. Compare them, and delete those that are outdated"
+        "组 {group}（{server}）有 {count} 个键将无法被客户端找到，而其他组在相同槽位中也有键。请比较它们，并删除已过时的键";
+    KeysNotCounted { group, reason } Note DataLoss None
+        "group {group} may have keys in these slots: {reason}"
+        "组 {group} 可能在这些槽位中有键：{reason}";
     PlanBreaksRequests { details } Note Errors ListPlacement
         "{details}"
         "{details}";
@@ -1265,11 +1256,11 @@ table! { (Severity, Effect, Remedy);
     BackupLostProxies {} Note None ListProxies
         "every proxy is listed as lost until it registers again"
         "每个代理在重新注册之前都会显示为失去连接";
-    BackupAdmitsUsers { users } Note None None
-        "the backup lets these users in, with the rules of its time: {users}. Unless a proxy's topology is newer, \
-         repeat what has been revoked since, with `codis-admin user`"
-        "该备份按当时的规则允许这些用户登录：{users}。除非代理的拓扑更新，否则请用 `codis-admin user` \
-         重新撤销此后已撤销的权限";
+    BackupAdmitsUsers {} Note None None
+        "the backup has no user default, so each proxy's session_auth lets clients in. If that user was set or turned \
+         off later, and no proxy has it, repeat that with `codis-admin user set default`"
+        "该备份中没有 default 用户，因此各代理的 session_auth 可供客户端登录。若此后设置或停用过该用户且没有代理保存它，\
+         请用 `codis-admin user set default` 重新设置";
     CertificateExpires { setting, holders, time } Risk None None
         "the certificate in {setting} of {holders} expires at {time}: renew its file, which is then read again"
         "{holders} 的 {setting} 中的证书将于 {time} 过期：请更新其文件，文件随后会被重新读取";
@@ -1281,10 +1272,10 @@ table! { (Severity, Effect, Remedy);
         "the certificate in {setting} of {holders} has expired at {time}: renew its file, which is then read again"
         "{holders} 的 {setting} 中的证书已于 {time} 过期：请更新其文件，文件随后会被重新读取";
     UsersNeedPassword { users } Outage Errors None
-        "no password of these users works, because backups hold none: {users}. Start a proxy that had them, or \
-         give each a new one with `codis-admin user set`"
-        "这些用户的密码均已失效，因为备份不含密码：{users}。请启动一个曾持有这些密码的代理，或用 \
-         `codis-admin user set` 为每个用户设置新密码";
+        "these users cannot log in, because backups hold no passwords and no later revocations: {users}. Start a proxy \
+         that had them, or run `codis-admin user set` for each with a password, nopass, or resetpass for a certificate"
+        "这些用户无法登录，因为备份不含密码，也不含此后的撤销：{users}。请启动一个曾持有这些用户的代理，或用 \
+         `codis-admin user set` 为每个用户设置密码、nopass，或为使用证书的用户设置 resetpass";
     UsersWithoutPassword { users } Note None None
         "these users have no password, so only a client certificate can log in as them: {users}. `codis-admin user \
          set` with --password-file gives them one"

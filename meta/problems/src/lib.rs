@@ -66,6 +66,7 @@ macro_rules! table {
 }
 
 pub mod catalogue;
+pub mod consent;
 pub mod phrases;
 mod reason;
 pub mod reasons;

@@ -348,10 +348,9 @@ table! { ();
          或 `status` 指出有脚本使用了错误的服务器之后，迁移会自行继续";
     KeysExistTwice { server, owner, count, keys }
         "{count} keys on {server} also exist on their owner {owner}: {keys}. The leader's log has \
-         all names. Delete the wrong value of each on its server, and the move continues. \
-         `config set script_keys=refuse` stops scripts from writing more"
+         all names. Delete the wrong value of each on its server, and the move continues"
         "{server} 上有 {count} 个键在其所属服务器 {owner} 上也存在：{keys}。领导者的日志中有全部键名。\
-         请在相应服务器上删除每个键的错误值，之后迁移会继续。`config set script_keys=refuse` 可阻止脚本继续写入";
+         请在相应服务器上删除每个键的错误值，之后迁移会继续";
     KeysMayBeOldCopies { server, delete, keep }
         "{server} may have older data, so the keys of other groups on it may be old copies, or the only values \
          that scripts have written. On it, `{delete}` deletes all keys in slots that have moved since. When no \
@@ -380,13 +379,15 @@ table! { ();
         "the search index {index} of database {database} cannot leave {server}: leave the database there, or drop \
          the index and create it again after the move"
         "数据库 {database} 的搜索索引 {index} 无法离开 {server}：请将该数据库留在原处，或删除索引并在迁移后重新创建";
-    HiddenCode {}
-        "it can run code that its text does not show, as with loadstring" "它可以运行其文本中看不到的代码，例如通过 loadstring";
-    ScriptTooLarge {} "it is too large for checks" "它太大，无法检查";
-    NotLua {} "it is not written in Lua" "它不是用 Lua 编写的";
-    PlainLibrary {}
-        "its library has no checks, which FUNCTION LOAD REPLACE through a proxy adds if it can"
-        "它的库没有检查；通过代理执行 FUNCTION LOAD REPLACE 会尽可能添加检查";
+    RuleStays { key, database, server }
+        "the time series {key} of database {database} has a compaction rule, which cannot leave {server}: keep its \
+         slot there, or delete the rule with TS.DELETERULE and create it again after the move"
+        "数据库 {database} 的时间序列 {key} 带有压缩规则，该规则无法离开 {server}：请将其槽位留在原处，\
+         或用 TS.DELETERULE 删除规则并在迁移后重新创建";
+    LibraryConflicts { server, library, source }
+        "{server} has other code for the function library {library} than {source}: send a proxy FUNCTION LOAD REPLACE \
+         with the right code, and the move continues"
+        "{server} 上函数库 {library} 的代码与 {source} 不同：请向代理发送带有正确代码的 FUNCTION LOAD REPLACE，之后迁移会继续";
     CommandMissing { server, command }
         "{server} does not support {command}, which moves need: keep it under its own name (rename-command)"
         "{server} 不支持迁移所需的 {command}：请保留该命令的原名（rename-command）";

@@ -220,16 +220,9 @@ fn found(rule: &Rule, setups: &[Setup<'_>], state: &pb::State) -> Option<Problem
 
 /// What a move from this master may not copy.
 #[must_use]
-pub fn of_move(server: &str, seen: &Observation) -> Vec<Problem> {
+pub fn of_move(server: &str, seen: &Observation) -> Option<Problem> {
     let is_8_6 = !is_before(seen, (8, 6)) && is_before(seen, (8, 7));
-    let all = [
-        is_before(seen, (5, 0)).then(|| problem!(MoveMissesScriptWrites { server })),
-        seen.modules()
-            .any(|name| name == "timeseries")
-            .then(|| problem!(MoveMissesCompactions { server })),
-        is_8_6.then(|| problem!(MoveForgetsIdempotence { server })),
-    ];
-    all.into_iter().flatten().collect()
+    is_8_6.then(|| problem!(MoveForgetsIdempotence { server }))
 }
 
 #[cfg(test)]
@@ -328,14 +321,12 @@ mod tests {
     #[test]
     fn a_plan_says_what_a_move_from_a_server_may_miss() {
         for (fields, expected) in [
-            ("redis_version:3.2.11", Some(Code::MoveMissesScriptWrites)),
-            ("redis_version:7.2.0 module:name=timeseries,ver=1", Some(Code::MoveMissesCompactions)),
             ("redis_version:8.6.1", Some(Code::MoveForgetsIdempotence)),
             ("redis_version:8.8.0", None),
         ] {
             let found = of_move("a:1", &Observation::with_fields(fields));
-            assert_eq!(found.len(), usize::from(expected.is_some()), "{fields}");
-            assert!(expected.is_none_or(|code| code.is_of(&found[0])), "{fields}");
+            assert_eq!(found.is_some(), expected.is_some(), "{fields}");
+            assert!(expected.zip(found).is_none_or(|(code, it)| code.is_of(&it)), "{fields}");
         }
     }
 }

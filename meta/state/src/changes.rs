@@ -7,7 +7,7 @@ use super::refusal::Refusal;
 use super::text::ranges;
 use super::{
     actions, backups, barrier, eviction, goal, groups, hours, identity, imports, losses, members,
-    pairing, placement_rules, product, promotion, proxies, recovery, restore, risks, script_keys,
+    pairing, placement_rules, product, promotion, proxies, recovery, requests_seen, restore, risks,
     sentinels, server_settings, settings, slots, spares, sweeps, sync, users,
 };
 use codis_problems::{Phrase, Reason, phrase};
@@ -78,8 +78,8 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::ServerSetAddress(change) => groups::set_address(data, change),
         Change::FenceAdvance(change) => barrier::advance_fence(data, change),
         Change::MemberStarted(change) => members::started(data, change),
-        Change::ScriptKeysRefuse(change) => script_keys::refuse(data, change),
-        Change::RequestsSeen(change) => script_keys::record(data, change),
+        Change::ScriptKeysRefuse(change) => crate::migration::scripts::refuse(data, change),
+        Change::RequestsSeen(change) => requests_seen::record(data, change),
         Change::HourPassed(change) => hours::passed(data, change),
         // The migration has the rule of a raise.
         Change::MemberChange(_) | Change::VersionRaise(_) => Ok(()),

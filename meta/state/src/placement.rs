@@ -381,8 +381,7 @@ impl Placement {
     }
 
     /// The slot of all keys without a hash tag that start with `prefix`, if a rule gives them one.
-    #[must_use]
-    pub fn of_prefix(&self, database: u32, prefix: &[u8]) -> Option<u16> {
+    fn of_prefix(&self, database: u32, prefix: &[u8]) -> Option<u16> {
         let mut rules =
             self.rules.iter().filter(|rule| rule.database.is_none_or(|of| of == database));
         // The first rule that may apply to any of these keys must apply to all of them.

@@ -53,6 +53,9 @@ pub(super) fn restore(
         version::V1 => migration::v1::merged(data, &backup),
         _ => merged(data, &backup, now),
     };
+    if data.version >= version::V7 {
+        crate::users::lock(&mut restored.users);
+    }
     pairing::restore(&mut restored, change.check.as_ref());
     if !pairing::is_standby(&restored) {
         pairing::holds::note_gap(&mut restored, now);

@@ -36,7 +36,6 @@ pub enum Setting {
     MigrationMbPerSecond,
     MigrationBigBytes,
     ReplaceAfter,
-    ScriptKeys,
     SentinelClientTimeout,
     SentinelQuorum,
     SentinelParallelSyncs,
@@ -113,7 +112,7 @@ macro_rules! specs {
 }
 
 /// Every setting, sorted by name within its family.
-pub const SPECS: [Spec; 30] = specs! {
+pub const SPECS: [Spec; 29] = specs! {
     BarrierDeadline "barrier_deadline" Values::Time(100 * MS, 60 * SECOND), "2s",
         "How long clients of a slot wait at a barrier before the change is rolled back";
     FailoverAfter "failover_after" Values::Time(0, HOUR), "2s",
@@ -121,12 +120,12 @@ pub const SPECS: [Spec; 30] = specs! {
     FailoverBusyWait "failover_busy_wait" Values::Time(0, HOUR), "10s",
         "How long a master may be silent if a request that can take long was sent to it before";
     FailoverKeepDiverged "failover_keep_diverged" Values::Flag, "false",
-        "Leave a replaced master alone if it has writes that the new master lacks, or an older snapshot";
+        "Leave a replaced master alone whenever its data differs from that of the new master";
     FailoverLagWait "failover_lag_wait" Values::Time(0, HOUR), "30s",
         "How long a failover waits if it would lose more than `failover_max_lag`";
     FailoverMaxLag "failover_max_lag" Values::Time(0, HOUR), "1s",
         "Beyond this lag, a failover waits, and keeps the old master's data; 0 means no limit";
-    MaintNotifications "maint_notifications" Values::Flag, "true",
+    MaintNotifications "maint_notifications" Values::Flag, "false",
         "A proxy that stops names another one to clients that ask";
     MigrationMethod "migration_method" Values::Choice(&["sync", "semi-async"]), "semi-async",
         "No effect: accepted for compatibility with Codis";
@@ -155,8 +154,6 @@ pub const SPECS: [Spec; 30] = specs! {
         "Larger keys are copied in pieces";
     ReplaceAfter "replace_after" Values::Time(0, 720 * HOUR), "10m",
         "How long a replica must be down before a spare takes its place; 0 turns that off";
-    ScriptKeys "script_keys" Values::Choice(&["refuse", "report", "off"]), "refuse",
-        "What happens if a script uses a key of another server";
     SentinelClientTimeout "sentinel_client_timeout" Values::Time(MS, HOUR), "10s",
         "How long a sentinel may take to answer";
     SentinelQuorum "sentinel_quorum" Values::Number(1, 1000), "2",

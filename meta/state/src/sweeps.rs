@@ -10,7 +10,7 @@ use codis_proto::meta::v1 as pb;
 
 use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
-use super::{actions, groups, script_keys, slots};
+use super::{actions, groups, requests_seen, slots};
 
 /// How many sweeps a group remembers. Those of one hour between the same servers count as one.
 ///
@@ -20,7 +20,7 @@ const COUNT_MAX: usize = 64;
 
 /// Records the slots of a sweep, while they still have their receipts.
 pub(super) fn record(data: &mut pb::State, group: u32, number: u64, swept: &[u32]) {
-    let is_exact = script_keys::tolerates_misplaced(data);
+    let is_exact = requests_seen::tolerates_misplaced(data);
     let (hour, all) = (data.hours, &data.slots);
     let Some(group) = data.groups.get_mut(&group) else { return };
     let run_id = group.servers.first().map(|master| master.run_id.clone()).unwrap_or_default();

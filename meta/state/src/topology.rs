@@ -25,8 +25,6 @@ pub fn of(data: &pb::State) -> pb::Topology {
         slots[*number as usize] = slot(&pb::Slot::default(), &promoting, parked);
     }
     let mut groups: Vec<_> = data.groups.values().filter_map(|one| group(data, one)).collect();
-    let mut copies = crate::script_keys::copies(data);
-    groups.iter_mut().for_each(|group| group.copies = copies.remove(&group.id).unwrap_or_default());
     if let Some(pairing) = data.pairing.as_ref().filter(|_| pairing::is_standby(data)) {
         groups = groups.into_iter().map(|group| of_standby(pairing, group)).collect();
         let is_changing = pairing::is_changing(data);
@@ -59,8 +57,7 @@ pub fn of(data: &pb::State) -> pb::Topology {
 fn rules(data: &pb::State) -> pb::ProxyRules {
     let leaves_it = settings::number(data, Setting::FailoverAfter) == 0;
     pb::ProxyRules {
-        script_keys: crate::script_keys::in_force(data).into(),
-        collects_misplaced: crate::script_keys::is_collecting(data),
+        script_keys: pb::ScriptKeys::Refuse.into(),
         manual_failover: leaves_it && data.sentinels.is_empty(),
         maint_notifications: settings::flag(data, Setting::MaintNotifications),
         access: pairing::access(data).into(),

@@ -196,13 +196,14 @@ fn moves_that_separate_keys_used_together_are_made_only_on_request() {
     let served = fake.serve();
     suggest(&fake);
     let migrate = "slots migrate --beg 0 --end 1 --gid 2";
-    let stderr = at(&served.address, migrate).failed().stderr;
+    let ended = at(&served.address, &format!("{migrate} --confirm")).failed();
+    let plan = "RENAME \"my:a\" \"my:b\"\n  before the moves: codis-admin";
     assert!(
-        stderr.contains("RENAME \"my:a\" \"my:b\"\n  before the moves: codis-admin"),
-        "{stderr}"
+        ended.stderr.contains(plan) && ended.stderr.contains("--allow-separation"),
+        "{ended:?}"
     );
-    assert!(stderr.contains("--confirm") && queued(&fake).is_empty(), "{stderr}");
-    at(&served.address, &format!("{migrate} --confirm")).done();
+    assert!(queued(&fake).is_empty());
+    at(&served.address, &format!("{migrate} --allow-separation")).done();
     assert_eq!(queued(&fake).len(), 2);
     let planned = at(&served.address, "slots rebalance").done().stdout;
     assert!(planned.contains("before the moves: codis-admin"), "{planned}");

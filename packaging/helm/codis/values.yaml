@@ -145,6 +145,10 @@ server:
   allowDowntime: false
   # Lets an upgrade leave less memory than the keys need, if the servers evict.
   allowEviction: false
+  # Lets an upgrade separate keys that are used together, so that their requests are refused.
+  allowSeparation: false
+  # Lets an upgrade move a whole database without the data of modules that is in no key.
+  allowModuleLoss: false
   # Whether the servers of a group must be on different nodes: required or preferred.
   antiAffinity: required
   storage: 10Gi

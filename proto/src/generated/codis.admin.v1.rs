@@ -30,6 +30,9 @@ pub struct Call {
     /// Changes of users since `expect_epoch` are no reason to refuse the change.
     #[prost(bool, tag = "6")]
     pub ignores_users: bool,
+    /// What the operator accepts. A change that would do any other harm is refused.
+    #[prost(enumeration = "Harm", repeated, tag = "7")]
+    pub allows: ::prost::alloc::vec::Vec<i32>,
 }
 /// The reply to a successful change.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -562,6 +565,9 @@ pub struct PlanShapeRequest {
     /// Only list the steps. No key is sampled, no setting is tried, and the plan has no `change`.
     #[prost(bool, tag = "6")]
     pub brief: bool,
+    /// What the operator accepts. Any other harm is an obstacle.
+    #[prost(enumeration = "Harm", repeated, tag = "7")]
+    pub allows: ::prost::alloc::vec::Vec<i32>,
 }
 /// Nested message and enum types in `PlanShapeRequest`.
 pub mod plan_shape_request {
@@ -645,6 +651,9 @@ pub struct ShapePlan {
     /// For ChangeUsers, before `change`. Not set if the users stay, or if there are obstacles.
     #[prost(message, optional, tag = "11")]
     pub users_change: ::core::option::Option<super::super::meta::v1::UsersChange>,
+    /// What `PlanShapeRequest.allows` must have.
+    #[prost(enumeration = "Harm", repeated, tag = "12")]
+    pub needs: ::prost::alloc::vec::Vec<i32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddSpareRequest {
@@ -1329,6 +1338,9 @@ pub struct MovesChecked {
     pub capacity: ::prost::alloc::vec::Vec<super::super::problem::v1::Problem>,
     #[prost(message, optional, tag = "7")]
     pub memory: ::core::option::Option<MemoryPlan>,
+    /// What `Call.allows` must have.
+    #[prost(enumeration = "Harm", repeated, tag = "8")]
+    pub needs: ::prost::alloc::vec::Vec<i32>,
 }
 /// What a change does to the memory of servers. The figures are estimates from samples of keys.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1905,6 +1917,46 @@ pub mod change_standby_request {
         /// At the primary.
         #[prost(message, tag = "5")]
         Remove(Empty),
+    }
+}
+/// What a change does only with consent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Harm {
+    Unspecified = 0,
+    /// Servers evict keys to make room for those that move.
+    Eviction = 1,
+    /// Keys that are used together get different servers, so their requests are refused.
+    Separation = 2,
+    /// A database leaves behind the data of modules that is in no key.
+    ModuleLoss = 3,
+    /// Slots are assigned although another group has keys in them.
+    HiddenKeys = 4,
+}
+impl Harm {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "HARM_UNSPECIFIED",
+            Self::Eviction => "HARM_EVICTION",
+            Self::Separation => "HARM_SEPARATION",
+            Self::ModuleLoss => "HARM_MODULE_LOSS",
+            Self::HiddenKeys => "HARM_HIDDEN_KEYS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HARM_UNSPECIFIED" => Some(Self::Unspecified),
+            "HARM_EVICTION" => Some(Self::Eviction),
+            "HARM_SEPARATION" => Some(Self::Separation),
+            "HARM_MODULE_LOSS" => Some(Self::ModuleLoss),
+            "HARM_HIDDEN_KEYS" => Some(Self::HiddenKeys),
+            _ => None,
+        }
     }
 }
 /// Generated client implementations.

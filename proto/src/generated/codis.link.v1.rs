@@ -613,12 +613,7 @@ pub struct CrossSlot {
     /// The time of the latest request.
     #[prost(uint64, tag = "6")]
     pub unix_ms: u64,
-    /// How many scripts of this kind used the last of `keys` on a server that does not have it, and
-    /// got no error because `script_keys` is `report`.
-    #[prost(uint64, tag = "7")]
-    pub strayed: u64,
-    /// Set if a script may be wrong for another reason than these keys. `strayed` is then above 0,
-    /// unless one group has all slots.
+    /// Set if the request needs a whole database, whatever `keys` are.
     #[prost(enumeration = "ScriptDoubt", tag = "8")]
     pub doubt: i32,
     /// The digest of the latest such script, or the name of the function.
@@ -834,14 +829,14 @@ pub struct SlotRun {
     #[prost(message, optional, tag = "3")]
     pub slot: ::core::option::Option<super::super::meta::v1::TopologySlot>,
 }
-/// Why a script may have a wrong result, although it has not been refused.
+/// Why it is unknown which keys a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ScriptDoubt {
     None = 0,
-    /// It lists keys that a rule keeps on its server. Those with a hash tag may be elsewhere.
+    /// It uses all keys of a pattern. A rule for their prefix does not cover those with hash tags.
     ListsUntagged = 1,
-    /// The others are not checked. It may run code that its text does not show, as with `loadstring`.
+    /// The others are scripts that cannot be checked. It may run code that its text does not show.
     HiddenCode = 2,
     TooLarge = 3,
     NotLua = 4,

@@ -209,6 +209,9 @@ pub struct RequestsSeen {
     /// At some time, scripts could write keys on other servers than their owners.
     #[prost(bool, tag = "3")]
     pub may_have_misplaced: bool,
+    /// Several servers had keys at a time when scripts were not checked. Since cluster version 7.
+    #[prost(bool, tag = "4")]
+    pub ran_unchecked: bool,
 }
 /// Nested message and enum types in `RequestsSeen`.
 pub mod requests_seen {
@@ -976,7 +979,7 @@ pub struct PlacementChange {
     pub failure: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "9")]
     pub failure_code: ::core::option::Option<super::super::problem::v1::Phrase>,
-    /// See ScriptKeysRefuse. Since cluster version 6.
+    /// See ScriptKeysRefuse.
     #[prost(bool, tag = "6")]
     pub refuses_script_keys: bool,
     #[prost(bool, tag = "7")]
@@ -1078,7 +1081,7 @@ pub struct SlotAction {
     pub failure: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "11")]
     pub failure_code: ::core::option::Option<super::super::problem::v1::Phrase>,
-    /// See ScriptKeysRefuse. Since cluster version 6.
+    /// See ScriptKeysRefuse.
     #[prost(bool, tag = "8")]
     pub refuses_script_keys: bool,
     #[prost(bool, tag = "9")]
@@ -1600,6 +1603,7 @@ pub struct Topology {
 /// What follows from the product's settings for all proxies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProxyRules {
+    /// Only proxies of cluster versions 4 to 6 read it.
     #[prost(enumeration = "ScriptKeys", tag = "1")]
     pub script_keys: i32,
     /// Nothing replaces a dead master by itself: `failover_after` is 0, and there are no sentinels.
@@ -1616,7 +1620,7 @@ pub struct ProxyRules {
     /// Set under cluster version 6, for its proxies.
     #[prost(uint32, tag = "6")]
     pub compatibility: u32,
-    /// A move collects misplaced keys, so no script may write any.
+    /// Set under cluster version 6, for its proxies: a move collects misplaced keys.
     #[prost(bool, tag = "7")]
     pub collects_misplaced: bool,
 }
@@ -1666,8 +1670,7 @@ pub struct TopologyGroup {
     /// Set from cluster version 5 on.
     #[prost(bool, tag = "13")]
     pub failing_over: bool,
-    /// Keys that scripts must not use on this group, also if `script_keys` only reports. Since cluster
-    /// version 6.
+    /// Set under cluster version 6, for its proxies: keys that scripts must not use on this group.
     #[prost(message, repeated, tag = "14")]
     pub copies: ::prost::alloc::vec::Vec<Copies>,
 }
@@ -1777,7 +1780,7 @@ impl Access {
         }
     }
 }
-/// What happens if a script uses a key of another server: the setting `script_keys`.
+/// What happens if a script uses a key of another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ScriptKeys {
@@ -2174,8 +2177,8 @@ pub struct CopiesFound {
     #[prost(uint64, tag = "3")]
     pub order_last: u64,
 }
-/// A move has found keys that scripts wrote on the wrong server. Until it ends, proxies act as with
-/// `script_keys=refuse`.
+/// Only under cluster version 6. A move has found keys that scripts wrote on the wrong server. Until
+/// it ends, proxies refuse such scripts.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScriptKeysRefuse {
     /// The slots that move; none for a change of placement rules.

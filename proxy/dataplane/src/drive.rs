@@ -114,7 +114,10 @@ pub trait Drive {
                 | Effect::Busy { .. }
                 | Effect::Flush(_)
                 | Effect::Short
-                | Effect::Scripts { .. } => {}
+                | Effect::Scripts { waiter: None, .. } => {}
+                Effect::Scripts { waiter: Some(waiter), .. } => {
+                    self.with_engine(node, |engine| engine.on_scripts_shared(waiter));
+                }
                 // A world has no sockets.
                 Effect::LocalAddress { .. } => {}
                 Effect::Surveyed { .. }

@@ -5,7 +5,7 @@
 
 mod from_group;
 
-pub use codis_proto::meta::v1::{Access, ScriptKeys};
+pub use codis_proto::meta::v1::Access;
 pub use from_group::{NotATopology, from_group};
 
 use codis_proto::meta::v1::OwnReplicas;
@@ -13,7 +13,6 @@ use codis_state::placement::Placement;
 
 use crate::slots::SLOT_COUNT;
 use crate::users::CentralUsers;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Where a server listens: `host:port`, an IPv6 `[addr]:port`, or the path of a unix socket
@@ -33,14 +32,10 @@ pub struct WriteAcks {
 /// group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// What happens if a script uses a key of another server.
-    pub script_keys: ScriptKeys,
     /// Nothing replaces a dead master by itself.
     pub manual_failover: bool,
-    /// A proxy that stops sends MOVING to clients that have asked for it.
+    /// A proxy that stops names another one in MOVING.
     pub maint_notifications: bool,
-    /// A move collects misplaced keys, so no script may write any.
-    pub collects_misplaced: bool,
     /// Whether clients may write.
     pub access: Access,
 }
@@ -111,6 +106,16 @@ pub struct Group {
     pub tenure: Tenure,
 }
 
+impl Group {
+    /// A number that tells it from other groups, even if a slots file gives them none.
+    pub(crate) fn identity(&self) -> u32 {
+        match self.id {
+            0 => crc32fast::hash(self.master.as_bytes()) | 1 << 31,
+            id => id,
+        }
+    }
+}
+
 /// An index into [`Topology::groups`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupIndex(pub u16);
@@ -165,8 +170,6 @@ pub struct Slot {
 /// Which group serves which slot, at one epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topology {
-    /// Where groups have copies that scripts must not use, by their numbers, as the checks read it.
-    pub copies: BTreeMap<u32, Vec<u8>>,
     /// Increases by one with every change; 0 is the empty topology that a proxy starts with.
     pub epoch: u64,
     /// Every group that a slot refers to.
@@ -194,7 +197,6 @@ impl Topology {
             slots: vec![slot; SLOT_COUNT],
             placement: Arc::default(),
             has_plain_fences: false,
-            copies: Default::default(),
             rules: Rules::default(),
             users: CentralUsers::unknown(),
         }

@@ -510,7 +510,6 @@ impl Driver {
             groups,
             placement: Arc::default(),
             has_plain_fences: false,
-            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         }));

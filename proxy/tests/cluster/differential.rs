@@ -19,7 +19,7 @@ enum Feature {
     Limits,
     HotKeys,
     WriteAcks,
-    CheckedScripts,
+    Transfers,
     Backup,
     Moves,
     Promotions,
@@ -28,17 +28,8 @@ enum Feature {
 
 use Feature::*;
 
-const FEATURES: [Feature; 9] = [
-    RestrictedUser,
-    Limits,
-    HotKeys,
-    WriteAcks,
-    CheckedScripts,
-    Backup,
-    Moves,
-    Promotions,
-    Neighbour,
-];
+const FEATURES: [Feature; 9] =
+    [RestrictedUser, Limits, HotKeys, WriteAcks, Transfers, Backup, Moves, Promotions, Neighbour];
 
 const CLIENTS: usize = 4;
 const TAGS: usize = 6;
@@ -135,6 +126,51 @@ fn data(mut connection: Client, client: usize) -> Vec<Value> {
     (0..TAGS * READS.len()).map(|_| connection.read()).collect()
 }
 
+/// Moves money between accounts with transactions at one proxy, while others read all accounts at
+/// another one. Each transaction is refused, or finds the sum that one Redis would have.
+fn transfer(rng: &mut Rng, [writer, reader]: [&Proxy; 2], is_over: &AtomicBool) {
+    // Two pairs share a slot.
+    let accounts = [(300, "a"), (300, "b"), (600, "a"), (600, "b")]
+        .map(|(slot, name)| format!("app:{{{}}}:{name}", crate::bed::key_of(slot)));
+    let transaction = |client: &mut Client, lines: Vec<String>| {
+        let all = ["MULTI"].into_iter().chain(lines.iter().map(String::as_str)).chain(["EXEC"]);
+        client.pipeline(&Vec::from_iter(all)).pop().expect("EXEC has a reply")
+    };
+    let (mut writer, mut reader) = (logged_in(writer.client()), logged_in(reader.client()));
+    let balance = |value: &Value| {
+        if *value == Value::NullBulk { 0 } else { value.text().parse().expect("a number") }
+    };
+    let done = AtomicBool::new(false);
+    scope(|scope| {
+        let reads = scope.spawn(|| {
+            while !done.load(SeqCst) {
+                // A pair is read on one server, so it shows any transfer that has left it.
+                for pair in accounts.chunks(2) {
+                    let lines = pair.iter().map(|it| format!("GET {it}")).collect();
+                    let sum: i64 =
+                        transaction(&mut reader, lines).items().iter().map(balance).sum();
+                    assert_eq!(sum, 0, "a transfer over two servers has run");
+                }
+                sleep(Duration::from_millis(5));
+            }
+        });
+        for _ in (0..).take_while(|round| *round < 40 || !is_over.load(SeqCst)) {
+            let [from, to] = [(); 2].map(|()| rng.usize(..accounts.len()));
+            let lines =
+                vec![format!("DECRBY {} 7", accounts[from]), format!("INCRBY {} 7", accounts[to])];
+            let error = transaction(&mut writer, lines).error();
+            if reads.is_finished()
+                || error.is_some_and(|it| !it.starts_with("CROSSSLOT") || from / 2 == to / 2)
+            {
+                done.store(true, SeqCst);
+                return assert!(reads.is_finished(), "a transfer on one server has failed");
+            }
+            sleep(Duration::from_millis(5));
+        }
+        done.store(true, SeqCst);
+    });
+}
+
 fn set_up(features: &[Feature], redis: &Redis, store: &std::path::Path) -> Bed {
     let has = |feature| features.contains(&feature);
     let mut bed = Bed::without_proxies();
@@ -145,7 +181,7 @@ fn set_up(features: &[Feature], redis: &Redis, store: &std::path::Path) -> Bed {
     // Clients that close keep their order among each other only within one shard.
     let hot_keys = format!("hot_keys = \"{}\"", if has(HotKeys) { "on" } else { "off" });
     let options = bed.proxy_options().shards(1).set(&hot_keys);
-    for _ in 0..sized(1, 2) {
+    for _ in 0..2 {
         let proxy = Proxy::start(&options);
         eventually("the proxy serves", || proxy.admin("/healthz").status == 200);
         bed.proxies.push(proxy);
@@ -154,7 +190,6 @@ fn set_up(features: &[Feature], redis: &Redis, store: &std::path::Path) -> Bed {
     for (is_on, line) in [
         (has(Limits), "user limit app --requests-per-second 500 --mb-per-second 1"),
         (has(WriteAcks), "config set write_acks=1 write_acks_timeout=20s"),
-        (!has(CheckedScripts), "config set script_keys=off"),
         (has(Backup), &backup),
     ] {
         if is_on {
@@ -217,6 +252,10 @@ fn run(seed: u64) {
             scope.spawn(move || application(client, rng));
         }
         scope.spawn(neighbour);
+        if features.contains(&Transfers) {
+            let (mut rng, proxies, is_over) = (rng.fork(), &bed.proxies, &is_over);
+            scope.spawn(move || transfer(&mut rng, [&proxies[0], &proxies[1]], is_over));
+        }
         let operated = scope.spawn(|| operate(&bed, &features)).join();
         is_over.store(true, SeqCst);
         operated.expect("the operations succeed");

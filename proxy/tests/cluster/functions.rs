@@ -142,8 +142,11 @@ fn status_names_a_library_that_differs_between_masters_until_its_advice_is_follo
     assert_eq!(master.call(&[&b"FUNCTION"[..], b"RESTORE", &older, b"FLUSH"]), Value::ok());
     bed.group.members[0].restart();
     eventually("the next leader names the older code", || is_named(&bed));
+    bed.admin.run("slots migrate --beg 0 --end 0 --gid 2");
+    eventually("a move waits", || bed.admin.run("slots status").contains("has other code"));
     assert_eq!(client.run("FUNCTION DELETE shop"), Value::ok());
     eventually("no master has it", || !is_named(&bed));
+    eventually("the move ends", || bed.state().slots[0].group == 2);
 }
 
 #[test]
@@ -203,8 +206,8 @@ fn a_user_who_may_call_one_function_or_only_eval_gets_the_checks_too() {
 }
 
 #[test]
-fn checks_that_do_not_know_copies_are_renewed_when_scripts_are_only_reported() {
-    let Some(bed) = start() else { return };
+fn the_checks_of_an_earlier_release_are_renewed() {
+    let Some(mut bed) = start() else { return };
     let mut master = bed.servers[0][0].client();
     let code = |master: &mut Client| {
         let list = master.run("FUNCTION LIST WITHCODE");
@@ -212,9 +215,24 @@ fn checks_that_do_not_know_copies_are_renewed_when_scripts_are_only_reported() {
     };
     assert_eq!(bed.proxies[0].client().call(&["FUNCTION", "LOAD", LIBRARY]).text(), "shop");
     let newest = code(&mut master);
-    let older = newest.replace("state.copies", "state.nothing");
+    let older = newest.replace("--[[edition 2]]", "");
+    assert_ne!(older, newest);
+    bed.group.members[0].kill();
     assert_eq!(master.call(&["FUNCTION", "LOAD", "REPLACE", &older]).text(), "shop");
-    assert_ne!(code(&mut master), newest);
-    bed.admin.run("config set script_keys=report");
+    bed.group.members[0].restart();
     eventually("it has the newest checks", || code(&mut master) == newest);
+}
+
+#[test]
+fn a_function_with_as_many_upvalues_as_lua_allows_gets_checks() {
+    let Some(bed) = start() else { return };
+    let (mut client, (locals, sum)) = (bed.proxies[0].client(), crate::scripts::upvalues());
+    let library = format!(
+        "#!lua name=wide\n{locals} redis.register_function('sum', function(_, args) \
+         redis.call('get', args[1]) return {sum} end)"
+    );
+    assert_eq!(client.call(&["FUNCTION", "LOAD", &library]).text(), "wide");
+    let mut call = |gid| client.call(&["FCALL", "sum", "1", &key_on(1, "a"), &key_on(gid, "b")]);
+    assert_eq!(call(1).integer(), 1830);
+    assert!(is_refused(&call(2)));
 }

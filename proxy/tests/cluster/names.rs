@@ -387,7 +387,9 @@ fn proxies_and_replicas_leave_a_master_that_still_runs_when_its_name_has_moved()
         return;
     }
     let mut named = Named::start(false);
-    let mut copy = redis(4, "");
+    // Without save points, its snapshot would count as one that an operator has restored.
+    let args = ["--save", "3600 1", "--protected-mode", "no"].map(String::from).into();
+    let mut copy = Redis::start_on(6400, RedisOptions { host: IPS[4], args, ..Default::default() });
     copy.client().run("REPLICAOF 127.0.1.1 6400");
     eventually("it has the data", || info(&copy, "master_link_status") == "up");
     let snapshot = copy.snapshot();

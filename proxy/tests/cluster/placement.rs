@@ -63,7 +63,7 @@ fn keys_move_to_where_rules_place_them_and_back_while_clients_use_them() {
     assert_all(&bed);
     bed.admin.run("placement add --db 1 --tag one");
     assert_all(&bed);
-    bed.admin.run("placement remove --keys bull:*");
+    bed.admin.run("placement remove --keys bull:* --allow-separation");
     assert_all(&bed);
     // The rule for the database still applies: all its keys are on one server.
     let has_some = |server: usize| {
@@ -72,7 +72,7 @@ fn keys_move_to_where_rules_place_them_and_back_while_clients_use_them() {
         server.run("KEYS bull:*") != Value::Array(Vec::new())
     };
     converges("one server has all", || has_some(0) != has_some(1));
-    bed.admin.run("placement remove --db 1");
+    bed.admin.run("placement remove --db 1 --allow-separation");
     assert_all(&bed);
     eventually("both have some", || has_some(0) && has_some(1));
     assert!(both(&mut client).error().is_some());
@@ -118,8 +118,12 @@ fn moves_that_would_separate_keys_used_together_need_confirmation() {
         assert_eq!(client.run("RENAME shop:b shop:a"), Value::ok());
         bed.admin.run("slots rebalance").contains("placement add --keys 'shop:*' --tag 'shop'")
     });
-    let refused = bed.admin.refused("slots migrate --beg 0 --end 511 --gid 1");
-    assert!(refused.contains("RENAME \"shop:") && refused.contains("--confirm"), "{refused}");
+    let ran = bed.admin.try_run("slots migrate --beg 0 --end 511 --gid 1 --confirm");
+    assert!(
+        ran.err.contains("RENAME \"shop:") && ran.err.contains("--allow-separation"),
+        "{ran:?}"
+    );
+    assert!(bed.admin.refused("scale --groups 2 --confirm").contains("--allow-separation"));
     bed.admin.run("placement add --keys shop:* --tag shop");
     bed.admin.run("slots migrate --beg 0 --end 511 --gid 1 --wait");
     assert_eq!(client.run("RENAME shop:a shop:b"), Value::ok());

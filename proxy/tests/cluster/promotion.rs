@@ -109,7 +109,9 @@ fn a_replica_of_a_master_that_is_gone_serves_as_a_separate_group() {
     bed.admin.run("group create --gid 7");
     bed.admin.run(&format!("group add --gid 7 --addr {address}"));
     bed.admin.run("slots offline --beg 0 --end 511 --confirm");
-    bed.admin.run("slots assign --beg 0 --end 511 --gid 7");
+    let assign = "slots assign --beg 0 --end 511 --gid 7";
+    assert!(bed.admin.refused(assign).contains("group 1 may have keys"));
+    bed.admin.run(&format!("{assign} --allow-hidden-keys"));
     for proxy in &bed.proxies {
         let mut client = proxy.client();
         converges("it serves", || client.call(&["GET", &key]) == Value::bulk("kept"));

@@ -29,11 +29,40 @@ pub fn problems(bed: &Bed, code: &str) -> String {
     all.filter(|it| it["code"] == code).filter_map(|it| it["text"].as_str()).collect()
 }
 
-/// Changes `script_keys`, and waits until the proxy of this client has the new value.
-fn set_mode(bed: &Bed, client: &mut Client, mode: &str) {
-    bed.admin.run(&format!("config set script_keys {mode}"));
-    let probe = ["EVAL", "return redis.call('ttl', ARGV[1])", "1", &key_of(0), &key_of(1000)];
-    eventually("the proxy has it", || is_refused(&client.call(&probe)) == (mode == "refuse"));
+/// The declarations of 60 locals, and their sum.
+pub fn upvalues() -> (String, String) {
+    let names = || (1..=60).map(|number| format!("v{number}"));
+    let locals = names().zip(1..).map(|(name, value)| format!("local {name} = {value}"));
+    (Vec::from_iter(locals).join(" "), Vec::from_iter(names()).join(" + "))
+}
+
+#[test]
+fn scripts_at_the_limits_of_lua_run_with_checks() {
+    let bed = Bed::start(1);
+    let (mut client, mut server) = (bed.proxies[0].client(), bed.servers[0][0].client());
+    let (own, near, far) = (key_on(1, "a"), key_on(1, "b"), key_on(2, "b"));
+    client.call(&["SET", &near, &near]);
+    let (locals, sum) = upvalues();
+    let wide =
+        format!("local function f() redis.call('get', ARGV[1]) v1 = v1 + 1 return {sum} end");
+    let many = Vec::from_iter((0..199).map(|it| format!("local l{it} = ARGV[1]"))).join(" ");
+    for script in [
+        format!("{locals} {wide} return {{f(), f(), v1}}"),
+        format!(
+            "local all = {{}} for i = 1, 2 do {locals}; {wide} all[i] = f end \
+                 return {{all[1](), all[1](), all[2]()}}"
+        ),
+        format!("return {}ARGV[1]{}", "redis.call('get', ".repeat(90), ")".repeat(90)),
+        format!("{many} return redis.call('exists', {}l1)", "l0, ".repeat(45)),
+    ] {
+        let expected = server.call(&["EVAL", &script, "1", &own, &near]);
+        assert_eq!(expected.error(), None);
+        // The first calls run in a loader.
+        for _ in 0..10 {
+            assert_eq!(client.call(&["EVAL", &script, "1", &own, &near]), expected, "{script}");
+            assert!(is_refused(&client.call(&["EVAL", &script, "1", &own, &far])), "{script}");
+        }
+    }
 }
 
 #[test]
@@ -87,9 +116,9 @@ fn sort_in_a_script_sees_all_keys_of_its_pattern_or_is_refused() {
             client.call(&["EVAL", &script, "1", &format!("{prefix}list"), &format!("{prefix}*")])
         };
         let error = run("shop:").error().unwrap_or_default();
-        assert!(error.contains(STRAY) && error.contains("key \"shop:*\""), "{error}");
-        assert!(error.ends_with("placement add --keys 'shop:*' --tag 'shop'"), "{error}");
-        for (prefix, is_together) in [("{a[1]}", true), ("bq:mail:", true), ("bq:", false)] {
+        assert!(error.contains(STRAY) && error.contains("key of \"shop:*\""), "{error}");
+        assert!(error.ends_with(OWN_DATABASE), "{error}");
+        for (prefix, is_together) in [("{a[1]}", true), ("bq:mail:", false), ("bq:", false)] {
             assert_eq!(is_refused(&run(prefix)), !is_together, "{options} {prefix}");
         }
     }
@@ -102,11 +131,20 @@ fn a_script_lists_all_keys_of_its_pattern_or_is_refused() {
     let mut run = |call: &str, pattern: &str| {
         client.call(&["EVAL", &format!("return redis.call({call})"), "1", pattern]).error()
     };
-    for pattern in ["{together}*", "*:{u1}", "c?rt:{u1}:*", "[a-c]*{u1}", "\\*\\{u1}"] {
+    for pattern in ["{together}*", "cart:{u1}:*", "\\*\\{u1}", "dramatiq:__acks__.1*"] {
         assert_eq!(run("'keys', KEYS[1]", pattern), None, "{pattern}");
         assert_eq!(run("'scan', 0, 'MATCH', KEYS[1]", pattern), None, "{pattern}");
     }
-    for pattern in ["*:{u*}", "*:{u[12]}", "*[{u1}]", "[\\]{u1}]", "*{u1", "[A-]k{u1}]"] {
+    for pattern in [
+        "*:{u1}",
+        "c?rt:{u1}:*",
+        "*:{u*}",
+        "*:{u[12]}",
+        "*[{u1}]",
+        "[\\]{u1}]",
+        "*{u1",
+        "[A-]k{u1}]",
+    ] {
         assert!(run("'keys', KEYS[1]", pattern).is_some_and(|it| it.contains(STRAY)), "{pattern}");
     }
     let other_tag = run("'keys', '*:{red}'", "{apple}");
@@ -123,14 +161,15 @@ fn a_script_lists_all_keys_of_its_pattern_or_is_refused() {
         assert!(error.contains(STRAY) && error.ends_with(advice), "{call}: {error}");
     }
     bed.admin.run("placement add --keys shop:* --tag shop");
+    let error = run("'keys', KEYS[1]", "shop:*").unwrap_or_default();
+    assert!(error.ends_with(OWN_DATABASE), "a key with a hash tag may be elsewhere: {error}");
+    bed.admin.run(OWN_DATABASE);
     assert_eq!(run("'keys', KEYS[1]", "shop:*"), None);
-    let note = || problems(&bed, "ScriptListsUntagged");
-    eventually("status says which keys it can miss", || note().contains("\"shop:*\""));
 }
 
 #[test]
 fn status_and_metrics_show_hidden_refusals_until_their_advice_is_followed() {
-    let mut bed = Bed::start(1);
+    let bed = Bed::start(1);
     let mut client = bed.proxies[0].client();
     client.run("CLIENT SETNAME worker");
     let lease = |number: u32| format!("work:lease:{number:08x}-5e0c-4a6b-9d7f-0123456789ab");
@@ -147,21 +186,6 @@ fn status_and_metrics_show_hidden_refusals_until_their_advice_is_followed() {
     let sample = format!("client=\"worker\",cure=\"codis-admin {cure}\"}} {refused}\n");
     assert!(metrics.contains(&sample), "{metrics}");
 
-    bed.admin.run("config set script_keys=report");
-    bed.proxies[0].restart();
-    let mut client = bed.proxies[0].client();
-    let large = format!("return 1 --{}", "x".repeat(1 << 20));
-    let plans = ["group drain --gid 2", "scale --groups 1 --dry-run"];
-    let warnings = || plans.map(|plan| bed.admin.run(plan).contains("run without checks"));
-    assert_eq!(warnings(), [false; 2]);
-    for script in ["return loadstring('return 1')()", &large] {
-        assert_eq!(client.call(&["EVAL", script, "0"]).integer(), 1);
-    }
-    eventually("status names what is not checked", || {
-        let unchecked = problems(&bed, "ScriptUnchecked");
-        unchecked.contains("loadstring") && unchecked.contains("too large")
-    });
-    assert_eq!(warnings(), [true; 2]);
     assert!(bed.admin.run("placement suggest --confirm").contains(cure));
     assert_eq!(problems(&bed, "RequestsRefused"), "");
 }
@@ -190,8 +214,7 @@ fn a_script_that_cannot_be_checked_is_refused_until_its_advice_is_followed() {
     }
     assert_eq!(client.run("DBSIZE").integer(), 0);
     eventually("status has the cure", || problems(&bed, "RequestsRefused").ends_with(OWN_DATABASE));
-    assert!(!codis_state::script_keys::may_have_misplaced(&bed.state()));
-    assert!(!bed.admin.run("group drain --gid 2").contains("run without checks"));
+    assert!(!codis_state::requests_seen::may_have_misplaced(&bed.state()));
     bed.admin.run(&format!("{OWN_DATABASE} --confirm"));
     for (count, (command, script)) in (1..).zip(&requests) {
         assert_eq!(client.call(&[command, script.as_str(), "1", &own, &far]).integer(), count);
@@ -370,38 +393,9 @@ fn a_script_with_checks_replies_as_it_does_without() {
 }
 
 #[test]
-fn with_report_a_script_runs_as_before_and_status_names_its_key() {
-    let bed = Bed::start(1);
-    let mut client = bed.proxies[0].client();
-    set_mode(&bed, &mut client, "report");
-    let (own, far) = (key_on(1, "shop:a"), key_on(2, "shop:b"));
-    for (result, expected) in [
-        ("7", Value::Integer(7)),
-        ("nil", client.run("GET missing")),
-        ("string.rep('x', 300000)", Value::bulk("x".repeat(300_000))),
-    ] {
-        let script = format!("redis.call('get', ARGV[1]) return {result}");
-        assert_eq!(client.call(&["EVAL", &script, "1", &own, &far]), expected);
-        client.run("MULTI");
-        client.call(&["EVAL", &script, "1", &own, &far]);
-        assert_eq!(client.run("EXEC").items(), [expected]);
-    }
-    // The slow log in the status may have the key too.
-    let names_it = || {
-        let status = json(&bed.admin, "status");
-        let mut problems = status["problems"].as_array().into_iter().flatten();
-        problems.any(|it| it["code"] == "ScriptUsesKeyElsewhere" && it["arguments"]["key"] == far)
-    };
-    eventually("status names it", names_it);
-    bed.admin.run("placement add --keys shop:* --tag shop");
-    eventually("the rule has ended the problem", || !names_it());
-}
-
-#[test]
 fn a_loaded_script_runs_through_every_proxy_on_masters_that_have_never_had_it() {
     let mut bed = Bed::start(1);
-    for mode in ["refuse", "off"] {
-        set_mode(&bed, &mut bed.proxies[0].client(), mode);
+    for mode in ["first", "second"] {
         let script = format!("return '{mode}'");
         let digest = bed.proxies[0].client().call(&["SCRIPT", "LOAD", &script]).text();
         let runs = |client: &mut Client| {

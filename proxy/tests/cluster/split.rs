@@ -35,7 +35,7 @@ fn the_first_plan_offers_the_rules_that_scripts_need_also_after_restarts() {
     });
     proxy.client().call(&["SCRIPT", "LOAD", "return 7"]);
     eventually("both programs are stored", || {
-        let stored = Vec::from_iter(codis_state::script_keys::recorded(&bed.state()));
+        let stored = Vec::from_iter(codis_state::requests_seen::recorded(&bed.state()));
         stored.len() == 2 && stored.iter().all(|(kind, _)| kind.script.is_empty())
     });
     proxy.restart();
@@ -55,28 +55,46 @@ fn the_first_plan_offers_the_rules_that_scripts_need_also_after_restarts() {
 }
 
 #[test]
-fn a_rule_keeps_the_keys_that_scripts_write_on_the_wrong_server() {
+fn a_rule_keeps_the_keys_that_scripts_have_written_on_the_wrong_server() {
     no_acknowledged_write_is_lost_by("placement add --db 2 --whole --confirm");
 }
 
 #[test]
-fn a_drain_keeps_the_keys_that_scripts_write_on_the_wrong_server() {
+fn a_drain_keeps_the_keys_that_scripts_have_written_on_the_wrong_server() {
     no_acknowledged_write_is_lost_by("group drain --gid 2 --confirm --wait");
 }
 
+/// A product of two adopted servers, with a script that has used the wrong one.
+fn adopted() -> Bed {
+    let mut bed = Bed::without_groups();
+    for (gid, [master, _]) in (1..).zip(&bed.servers) {
+        assert_eq!(master.client().call(&["SET", &key_on(gid, "old"), "1"]), Value::ok());
+        bed.admin.run(&format!("group create --gid {gid}"));
+        bed.admin.run(&format!("group add --gid {gid} --addr {}", master.address()));
+    }
+    bed.admin.run("slots assign --beg 0 --end 511 --gid 1");
+    bed.admin.run("slots assign --beg 512 --end 1023 --gid 2");
+    let proxy = Proxy::start(&bed.proxy_options());
+    let script =
+        ["EVAL", "return redis.call('get', ARGV[1])", "1", &key_on(1, "a"), &key_on(2, "b")];
+    eventually("the script is refused", || is_refused(&proxy.client().call(&script)));
+    eventually("the leader knows", || codis_state::requests_seen::may_have_misplaced(&bed.state()));
+    bed.proxies.push(proxy);
+    bed
+}
+
 fn no_acknowledged_write_is_lost_by(command: &str) {
-    let bed = Bed::start(1);
-    bed.admin.run("config set script_keys=report");
-    // The scripts for these two run on different groups.
+    let bed = adopted();
+    // The scripts for these two have run on different groups.
     let kinds = [key_on(1, "a"), key_on(2, "b")];
     let keys = Vec::from_iter((0..sized(60, 600)).map(|number| (&kinds[number % 2], number)));
-    let mut client = bed.proxies[0].client();
-    client.run("SELECT 2");
+    let mut servers = bed.servers.each_ref().map(|[master, _]| master.client());
     for (kind, number) in &keys {
-        eventually("it is written", || deposit(&mut client, kind, *number) == Value::Integer(1));
+        servers[number % 2].run("SELECT 2");
+        assert_eq!(deposit(&mut servers[number % 2], kind, *number), Value::Integer(1));
     }
-    eventually("the leader knows", || codis_state::script_keys::may_have_misplaced(&bed.state()));
-    let mut counts = vec![1; keys.len()];
+    let (mut client, mut counts) = (bed.proxies[0].client(), vec![1; keys.len()]);
+    client.run("SELECT 2");
     std::thread::scope(|scope| {
         let cure = scope.spawn(|| bed.admin.run(command));
         while !cure.is_finished() {
@@ -90,8 +108,6 @@ fn no_acknowledged_write_is_lost_by(command: &str) {
     for ((kind, number), count) in keys.iter().zip(counts) {
         assert_eq!(client.run(&format!("GET {kind}:{number}")), Value::bulk(count.to_string()));
     }
-    client.run("SELECT 0");
-    assert!(keys.iter().all(|(kind, number)| !is_refused(&deposit(&mut client, kind, *number))));
 }
 
 #[test]
@@ -110,45 +126,8 @@ fn a_drained_master_is_released_only_without_keys() {
 }
 
 #[test]
-fn a_reported_script_cannot_write_among_the_old_copies_of_a_slot() {
-    let key = key_on(1, "shop");
-    let slot = codis_conventions::slots::slot(key.as_bytes());
-    copies_are_guarded(&key, &format!("slots migrate --beg {slot} --end {slot} --gid 2"));
-}
-
-#[test]
-fn a_reported_script_cannot_write_among_the_old_copies_of_a_rule() {
-    let (key, tag) = (key_on(1, "shop"), key_on(2, "tag"));
-    copies_are_guarded(&key, &format!("placement add --keys shop:* --tag {tag} --detach"));
-}
-
-/// `command` moves `key` from group 1 to group 2, while a script on group 1 increments it.
-fn copies_are_guarded(key: &str, command: &str) {
-    let bed = Bed::start(1);
-    bed.admin.run("config set script_keys=report");
-    let (mut client, mut source) = (bed.proxies[0].client(), bed.servers[0][0].client());
-    let (home, other) = (key_on(1, "home"), key_on(2, "other"));
-    let script = "redis.call('get', ARGV[1]) return redis.call('incr', ARGV[2])";
-    let mut incr = |key: &str| client.call(&["EVAL", script, "1", &home, &other, key]);
-    eventually("it is only reported", || incr(key) == Value::Integer(1));
-    assert_eq!(source.run("ACL SETUSER default -unlink"), Value::ok());
-    bed.admin.run(command);
-    let mut count = 1;
-    eventually("the copy is refused", || {
-        let reply = incr(key);
-        count += i64::from(!is_refused(&reply));
-        is_refused(&reply)
-    });
-    assert_eq!(incr(&other), Value::Integer(1), "other keys are only reported");
-    assert_eq!(bed.proxies[0].client().call(&["GET", key]), Value::bulk(count.to_string()));
-    source.run("ACL SETUSER default +unlink");
-    eventually("the sweep ends the refusal", || incr(key) == Value::Integer(1));
-}
-
-#[test]
 fn a_rule_waits_while_a_misplaced_key_exists_on_its_owner_too() {
-    let bed = Bed::start(1);
-    bed.admin.run("config set script_keys=off");
+    let bed = adopted();
     let (key, mut client) = (key_on(2, "shop"), bed.proxies[0].client());
     let mut other = bed.servers[0][0].client();
     for server in [&mut client, &mut other] {
@@ -199,9 +178,8 @@ fn await_rule_in_doubt(bed: &Bed) {
 }
 
 /// Moves a key from group 1 to group 2, and restarts group 1 with the data from before.
-fn with_returned_copy(key: &str, command: &str, script_keys: &str) -> Bed {
-    let mut bed = Bed::start(1);
-    bed.admin.run(&format!("config set script_keys={script_keys}"));
+fn with_returned_copy(key: &str, command: &str) -> Bed {
+    let mut bed = adopted();
     let mut client = bed.proxies[0].client();
     assert_eq!(client.call(&["SET", key, "old"]), Value::ok());
     let older = bed.servers[0][0].snapshot();
@@ -220,8 +198,7 @@ fn move_of(key: &str) -> String {
 #[test]
 fn a_write_among_returned_copies_stays_until_an_operator_keeps_it() {
     let key = key_on(1, "shop");
-    // No script has used a foreign key yet.
-    let bed = with_returned_copy(&key, &move_of(&key), "report");
+    let bed = with_returned_copy(&key, &move_of(&key));
     let (mut server, mut client) = (bed.servers[0][0].client(), bed.proxies[0].client());
     assert_eq!(server.call(&["SET", &key, "live"]), Value::ok());
     let [_, keep] = await_doubt(&bed);
@@ -236,7 +213,7 @@ fn a_write_among_returned_copies_stays_until_an_operator_keeps_it() {
 #[test]
 fn returned_copies_among_misplaced_keys_are_deleted_when_an_operator_says_so() {
     let key = key_on(1, "shop");
-    let bed = with_returned_copy(&key, &move_of(&key), "off");
+    let bed = with_returned_copy(&key, &move_of(&key));
     let (mut server, misplaced) = (bed.servers[0][0].client(), key_on(2, "other"));
     assert_eq!(server.call(&["SET", &misplaced, "live"]), Value::ok());
     let [delete, _] = await_doubt(&bed);
@@ -253,7 +230,7 @@ fn returned_copies_among_misplaced_keys_are_deleted_when_an_operator_says_so() {
 fn old_copies_of_a_rule_that_return_are_not_taken_for_misplaced_keys() {
     let key = key_on(1, "shop");
     let rule = format!("placement add --keys shop:* --tag {}", key_on(2, "tag"));
-    let bed = with_returned_copy(&key, &rule, "off");
+    let bed = with_returned_copy(&key, &rule);
     bed.admin.run("placement remove --keys shop:* --detach");
     await_rule_in_doubt(&bed);
     assert_eq!(bed.servers[0][0].client().call(&["DEL", &key]).integer(), 1);
@@ -276,7 +253,7 @@ redis.register_function('get', function(keys) local r = redis return r.call('get
     let mut proxy = Proxy::start(&bed.proxy_options());
     let runs = |proxy: &Proxy| proxy.client().run("FCALL get 1 old") == Value::bulk("1");
     eventually("it is stored", || {
-        runs(&proxy) && codis_state::script_keys::recorded(&bed.state()).count() == 1
+        runs(&proxy) && codis_state::requests_seen::recorded(&bed.state()).count() == 1
     });
     proxy.restart();
     bed.admin.run("group create --gid 2");
@@ -307,7 +284,7 @@ redis.register_function{function_name = 'get', flags = {'no-writes'},
     let proxy = Proxy::start(&bed.proxy_options());
     let runs = || proxy.client().run("FCALL_RO get 1 old") == Value::bulk("1");
     eventually("it is reported", || {
-        runs() && codis_state::script_keys::recorded(&bed.state()).count() == 1
+        runs() && codis_state::requests_seen::recorded(&bed.state()).count() == 1
     });
     eventually("status says why", || problems(&bed, "FunctionsAwaitChecks").contains("OOM"));
     let plan = bed.admin.run("slots rebalance");
@@ -316,4 +293,69 @@ redis.register_function{function_name = 'get', flags = {'no-writes'},
     eventually("it has them", || problems(&bed, "FunctionsAwaitChecks").is_empty());
     bed.admin.run("slots rebalance --confirm --wait");
     eventually("it runs", runs);
+}
+
+#[test]
+fn no_assignment_hides_keys_and_its_advice_works() {
+    let bed = Bed::without_groups();
+    let masters = bed.servers.each_ref().map(|[master, _]| master);
+    for (gid, master) in (1..).zip(masters) {
+        bed.admin.run(&format!("group create --gid {gid}"));
+        bed.admin.run(&format!("group add --gid {gid} --addr {}", master.address()));
+    }
+    let keys = [key_on(1, "a"), key_on(2, "a"), key_on(1, "a") + "b"];
+    assert_eq!(masters[0].client().call(&["MSET", &keys[0], "1", &keys[1], "1"]), Value::ok());
+    let advice = "slots assign --beg 0 --end 1023 --gid 1";
+    for command in ["slots rebalance --confirm", "scale --groups 2 --confirm"] {
+        assert!(bed.admin.refused(command).contains(advice), "{command}");
+    }
+    assert!(bed.admin.refused("slots assign --beg 512 --end 1023 --gid 2").contains(advice));
+
+    // Now both servers have keys of one slot.
+    let twin = format!("{{{}}}", keys[0]);
+    assert_eq!(masters[1].client().call(&["MSET", &twin, "1", &keys[2], "1"]), Value::ok());
+    let import = format!("import --from {}", masters[1].address());
+    assert!(bed.admin.refused("slots rebalance --confirm").contains(&import));
+    assert!(bed.state().slots.iter().all(|slot| slot.group == 0));
+    bed.admin.run(&format!("group del --gid 2 --addr {} --confirm", masters[1].address()));
+    bed.admin.run("slots rebalance --confirm --wait");
+    let proxy = Proxy::start(&bed.proxy_options());
+    let found = || proxy.client().call(&["EXISTS", &keys[0], &keys[1], &keys[2], &twin]);
+    eventually("it serves", || found() == Value::Integer(2));
+    masters[1].client().run("CONFIG SET repl-diskless-sync-delay 0");
+    let folder = tempfile::tempdir().expect("a directory");
+    let import = format!("{import} --state {}", folder.path().join("state").display());
+    let mut import = bed.admin.spawn(&import, &folder.path().join("log"));
+    eventually("the keys are copied", || found() == Value::Integer(4));
+    import.terminate();
+    assert!(import.wait().success(), "{}", import.printed());
+}
+
+#[test]
+fn a_change_that_separates_keys_needs_consent_that_names_it() {
+    let bed = Bed::start(1);
+    bed.admin.run("placement add --db 1 --whole");
+    let (mut client, one, other) = (bed.proxies[0].client(), key_on(1, "a"), key_on(2, "b"));
+    client.run("SELECT 1");
+    let requests = [
+        format!("RPOPLPUSH {one} {other}"),
+        format!("WATCH {one} {other};UNWATCH"),
+        format!("MULTI;INCR {one}:n;LLEN {other};EXEC"),
+        format!(
+            "EVALSHA {} 1 {one} {other}",
+            client.call(&["SCRIPT", "LOAD", "return redis.call('ttl', ARGV[1])"]).text()
+        ),
+    ];
+    let lines = Vec::from_iter(requests.iter().flat_map(|it| it.split(';')));
+    assert!(client.pipeline(&lines).iter().all(|reply| reply.error().is_none()));
+    eventually("the plan names them", || {
+        bed.admin.run("--json proxy list").matches("\"database\": 1").count() >= 4
+    });
+    let ran = bed.admin.try_run("placement remove --db 1 --confirm");
+    assert!(ran.code == Some(1) && ran.err.contains("--allow-separation"), "{}", ran.err);
+    let said = ran.out + &ran.err;
+    assert!(["RPOPLPUSH", "WATCH", "LLEN", "EVALSHA"].iter().all(|it| said.contains(it)), "{said}");
+    assert!(client.pipeline(&lines).iter().all(|reply| reply.error().is_none()));
+    bed.admin.run("placement remove --db 1 --allow-separation");
+    assert!(client.run(&requests[0]).error().is_some_and(|it| it.starts_with("CROSSSLOT")));
 }

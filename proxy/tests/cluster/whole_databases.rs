@@ -141,7 +141,9 @@ fn a_search_index_works_in_a_whole_database_and_keeps_it_on_its_server() {
     let tag = (0..).map(|it| format!("t{it}")).find(|it| slot(it.as_bytes()) == 0).expect("one");
     admin.run(&format!("placement add --db 0 --tag {tag}"));
     admin.run("config set migration_disabled=true");
-    let plan = admin.run("slots migrate --beg 0 --end 1 --gid 2 --confirm");
+    let migrate = "slots migrate --beg 0 --end 1 --gid 2 --confirm";
+    assert!(admin.refused(migrate).contains("--allow-module-loss"));
+    let plan = admin.run(&format!("{migrate} --allow-module-loss"));
     assert!(plan.contains("which has the modules ft."), "{plan}");
     assert_eq!(client.run(create), Value::ok());
     let replies = client.pipeline(&["MULTI", "FT.ADD notes {a} 1 FIELDS text hello", "EXEC"]);
@@ -150,8 +152,14 @@ fn a_search_index_works_in_a_whole_database_and_keeps_it_on_its_server() {
     let reason = "the search index \"notes\" of database 0 cannot leave";
     eventually("status has the reason", || admin.run("status").contains(reason));
     admin.run("slots cancel --beg 0 --end 0");
-    assert!(admin.refused("slots migrate --beg 0 --end 0 --gid 2").contains(reason));
-    assert!(admin.refused("placement remove --db 0").contains(reason));
+    assert!(
+        admin.refused("slots migrate --beg 0 --end 0 --gid 2 --allow-module-loss").contains(reason)
+    );
+    assert!(
+        admin
+            .refused("placement remove --db 0 --allow-module-loss --allow-separation")
+            .contains(reason)
+    );
     admin.run("slots rebalance --confirm --wait");
     let found = client.run("FT.SEARCH notes hello NOCONTENT");
     assert_eq!(found.items(), [Value::Integer(1), Value::bulk("{a}")]);

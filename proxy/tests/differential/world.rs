@@ -60,7 +60,9 @@ impl World {
         let addresses: Vec<String> = backends.iter().map(Redis::address).collect();
         let binary = Path::new(env!("CARGO_BIN_EXE_codis-proxy"));
         let users = if rules == Rules::Restricted { RESTRICTED } else { "" };
-        let proxy = Proxy::start(&ProxyOptions::over(binary, &addresses).set(users));
+        let proxy = Proxy::start(
+            &ProxyOptions::over(binary, &addresses).set(users).set("transactions = 'split'"),
+        );
         let redis = Redis::start();
         let mut reference = redis.client();
         reference.call(&["SET", "dumped", "value"]);

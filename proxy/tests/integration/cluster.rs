@@ -25,6 +25,11 @@ impl Cluster {
         Self::with(|options| options)
     }
 
+    /// The same with a proxy that divides all transactions.
+    pub fn splitting() -> Self {
+        Self::with(|options| options.set("transactions = 'split'"))
+    }
+
     /// Starts two servers and a proxy with changed options.
     pub fn with(change: impl FnOnce(ProxyOptions) -> ProxyOptions) -> Self {
         Self::over(vec![Redis::start(), Redis::start()], change)
@@ -99,6 +104,11 @@ impl Pair {
     /// Compares a proxy with two servers to a plain server.
     pub fn start() -> Self {
         Self::of(Cluster::start(), Redis::start())
+    }
+
+    /// The same with a proxy that divides all transactions.
+    pub fn splitting() -> Self {
+        Self::of(Cluster::splitting(), Redis::start())
     }
 
     /// Compares the given cluster to the given server.

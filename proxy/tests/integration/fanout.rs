@@ -394,7 +394,7 @@ fn functions_are_on_every_server_redis_too() {
     for i in 0..20 {
         pair.same(&format!("FCALL f 1 {i}:key hello"));
     }
-    for line in ["FCALL f 0 hello", "FUNCTION LIST", "FUNCTION STATS", "FUNCTION DUMP"] {
+    for line in ["FCALL f 0 hello", "FUNCTION LIST", "FUNCTION STATS"] {
         pair.same(line);
     }
     let Value::Bulk(dump) = pair.tested.run("FUNCTION DUMP") else { panic!("no dump") };

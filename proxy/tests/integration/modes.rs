@@ -158,7 +158,9 @@ fn header_v2(padding: u16) -> Vec<u8> {
 
 #[test]
 fn a_load_balancer_names_the_client_in_either_version_of_the_proxy_protocol() {
-    let cluster = Cluster::with(|options| options.set("proxy_protocol_from = [\"127.0.0.0/8\"]"));
+    let cluster = Cluster::with(|options| {
+        options.set("proxy_protocol_from = [\"127.0.0.0/8\"]\nprotected_mode = false")
+    });
     let mut clients = Vec::new();
     for (header, address) in [
         (b"PROXY TCP4 192.0.2.9 192.0.2.1 5000 1\r\n".to_vec(), "192.0.2.9:5000"),
@@ -197,8 +199,9 @@ fn health_after(cluster: &mut Cluster, header: &[u8]) -> String {
 
 #[test]
 fn a_load_balancer_may_send_the_header_with_health_checks_and_with_late_first_bytes() {
-    let mut cluster =
-        Cluster::with(|options| options.set("proxy_protocol_from = [\"127.0.0.0/8\"]"));
+    let mut cluster = Cluster::with(|options| {
+        options.set("proxy_protocol_from = [\"127.0.0.0/8\"]\nprotected_mode = false")
+    });
     let (mut late, mut unused) = (cluster.client(), cluster.client());
     let local = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0".to_vec();
     for header in [local, header_v2(600), b"PROXY UNKNOWN\r\n".to_vec(), Vec::new()] {
@@ -225,7 +228,9 @@ fn nobody_but_a_load_balancer_can_name_a_client() {
 
 #[test]
 fn a_header_without_an_end_is_refused() {
-    let cluster = Cluster::with(|options| options.set("proxy_protocol_from = [\"127.0.0.0/8\"]"));
+    let cluster = Cluster::with(|options| {
+        options.set("proxy_protocol_from = [\"127.0.0.0/8\"]\nprotected_mode = false")
+    });
     let mut oversized = header_v2(0);
     oversized[14..16].fill(0xff);
     let endless = [&b"PROXY TCP4 "[..], &[b'1'; 200]].concat();

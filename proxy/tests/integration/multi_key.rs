@@ -71,15 +71,10 @@ fn keys_of_different_servers_are_refused_where_one_server_must_see_them_all() {
     let (a, b) = (cluster.key_on(0, "a"), cluster.key_on(1, "b"));
     let keys = [Some(a.as_bytes()), Some(b.as_bytes())];
     let refusals = [(0, 1), (1, 0)].map(|(one, other)| {
-        Value::Error(
-            codis_dataplane::command::crossslot(
-                &Default::default(),
-                0,
-                [keys[one], keys[other]],
-                None,
-            )
-            .into(),
-        )
+        use codis_dataplane::command::{advice, crossslot};
+        let named = [keys[one], keys[other]];
+        let advice = advice(&Default::default(), 0, &named.map(Option::unwrap_or_default));
+        Value::Error(crossslot(named, None, &advice).into())
     });
     for line in [
         "RENAME A B",
@@ -325,7 +320,7 @@ fn one_server_down_makes_a_split_command_one_error() {
 
 #[test]
 fn a_transaction_that_does_not_run_leaves_no_lent_value_behind() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::splitting();
     let mut client = cluster.client();
     let (here, there) = (cluster.key_on(0, "here"), cluster.key_on(1, "there"));
     client.call(&["SADD", &there, "a"]);

@@ -8,7 +8,10 @@ fn pair_of(release: &str) -> Option<Pair> {
     let program = release_for("new commands", release)?;
     let start =
         || Redis::start_with(RedisOptions { program: Some(program.clone()), ..Default::default() });
-    Some(Pair::of(Cluster::over(vec![start(), start()], |options| options), start()))
+    Some(Pair::of(
+        Cluster::over(vec![start(), start()], |options| options.set("transactions = 'split'")),
+        start(),
+    ))
 }
 
 #[test]
@@ -88,7 +91,7 @@ fn an_older_server_refuses_a_new_command_in_its_own_words() {
 
 #[test]
 fn georadius_stores_its_result_on_another_server() {
-    let mut pair = Pair::start();
+    let mut pair = Pair::splitting();
     let [from, to, none] = [(0, "from"), (1, "to"), (0, "no")].map(|(at, it)| pair.key_on(at, it));
     pair.same(&format!("GEOADD {from} 13.36 38.11 Palermo 15.08 37.50 Catania 2.35 48.85 Paris"));
     for (line, stored) in [

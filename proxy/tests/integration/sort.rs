@@ -78,7 +78,7 @@ fn a_page_of_a_long_list_is_served_but_weights_for_all_of_it_are_refused() {
     let reply = pair.tested.run("SORT my:ids BY my:w_* LIMIT 0 5");
     let text = reply.error().expect("a refusal");
     assert!(
-        text.starts_with("CROSSSLOT ") && text.contains("placement add --keys 'my:*'"),
+        text.starts_with("CROSSSLOT ") && text.contains("placement add --db 0 --whole"),
         "{text}"
     );
 }

@@ -124,7 +124,7 @@ fn the_ports_for_cluster_mode_and_sentinel_mode_use_tls_after_a_load_balancers_h
     let settings = format!(
         "proxy_cluster_addr = \"127.0.0.1:{cluster}\"\nproxy_cluster_tls = true\n\
          proxy_sentinel_addr = \"127.0.0.1:{sentinel}\"\nproxy_sentinel_tls = true\n\
-         proxy_protocol_from = [\"127.0.0.1\"]"
+         proxy_protocol_from = [\"127.0.0.1\"]\nprotected_mode = false"
     );
     let secured = Secured::start(&settings, "");
     let ask = |port: u16, request: &[&str]| {

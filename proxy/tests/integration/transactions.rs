@@ -71,7 +71,7 @@ fn a_large_pipeline_of_transactions_keeps_every_place_redis_too() {
 
 #[test]
 fn transactions_over_several_servers_answer_as_one_server_would_redis_too() {
-    let mut pair = Pair::start();
+    let mut pair = Pair::splitting();
     for script in [
         // These keys are spread over both servers.
         &["MULTI", "SET a 1", "SET b 2", "SET c 3", "SET d 4", "SET e 5", "SET f 6", "EXEC"][..],
@@ -123,7 +123,7 @@ fn transactions_over_several_servers_answer_as_one_server_would_redis_too() {
 
 #[test]
 fn commands_in_a_transaction_read_keys_of_several_servers_redis_too() {
-    let mut pair = Pair::start();
+    let mut pair = Pair::splitting();
     let (here, there) = (pair.key_on(0, "here"), pair.key_on(1, "there"));
     for script in [
         // A search of the npm library reds.
@@ -181,7 +181,7 @@ fn commands_in_a_transaction_read_keys_of_several_servers_redis_too() {
 
 #[test]
 fn commands_for_every_server_run_in_their_place_within_a_transaction_redis_too() {
-    let mut pair = Pair::start();
+    let mut pair = Pair::splitting();
     let increment = "FUNCTION LOAD \"#!lua name=l\nredis.register_function('f',function(k)return \
                      redis.call('INCR',k[1])end)\"";
     for script in [
@@ -223,7 +223,7 @@ fn commands_for_every_server_run_in_their_place_within_a_transaction_redis_too()
 
 #[test]
 fn a_pipeline_of_transactions_over_servers_keeps_every_place_redis_too() {
-    let mut pair = Pair::start();
+    let mut pair = Pair::splitting();
     let mut bytes = Vec::new();
     let mut replies = 0;
     for i in 0..300 {
@@ -379,7 +379,7 @@ fn a_server_that_is_lost_while_keys_are_watched_makes_exec_answer_nil() {
 
 #[test]
 fn replies_stay_in_their_places_where_a_transaction_over_servers_selects_databases_redis_too() {
-    let mut pair = Pair::start();
+    let mut pair = Pair::splitting();
     let keys = [0, 1].map(|server| pair.key_on(server, "key"));
     let [a, b] = &keys;
     for line in [
@@ -400,7 +400,7 @@ fn replies_stay_in_their_places_where_a_transaction_over_servers_selects_databas
 
 #[test]
 fn a_watched_key_need_not_be_on_a_server_of_the_transaction_redis_too() {
-    let mut pair = Pair::start();
+    let mut pair = Pair::splitting();
     let [a, b] = [0, 1].map(|server| pair.key_on(server, "key"));
     for (watched, written) in [(&a, &b), (&b, &a)] {
         for changes in [false, true] {
@@ -412,6 +412,37 @@ fn a_watched_key_need_not_be_on_a_server_of_the_transaction_redis_too() {
             for line in ["MULTI", &format!("INCR {written}"), &format!("GET {written}"), "EXEC"] {
                 pair.same(line);
             }
+        }
+    }
+}
+
+#[test]
+fn by_default_a_transaction_spans_servers_only_if_it_reads_or_replaces_whole_keys() {
+    let cluster = Cluster::start();
+    let mut client = cluster.client();
+    let (a, b) = (cluster.key_on(0, "a"), cluster.key_on(1, "b"));
+    for (lines, runs) in [
+        ("MULTI;GET @a;TTL @b;SORT @b ALPHA;DBSIZE;PUBLISH c m", true),
+        ("WATCH @a;MULTI;GET @b", true),
+        ("MULTI;SET @a 1 EX 100;MSET @b 1;EXPIRE @b 100;PUBLISH c m", true),
+        ("MULTI;FLUSHDB;SETEX @a 100 1;UNLINK @b", true),
+        ("MULTI;INCR @a;KEYS *;PUBLISH c m", true),
+        ("MULTI;DECRBY @a 7;INCRBY @b 7", false),
+        ("MULTI;SET @a 2;SET @b 2 NX", false),
+        ("MULTI;GET @a;SET @b 2", false),
+        ("MULTI;DEL @a;EVAL return(1) 1 @b", false),
+        ("MULTI;SORT @a STORE @a;GET @b", false),
+        ("WATCH @a;MULTI;SET @b 2", false),
+        ("MULTI;FLUSHDB;INCR @a", false),
+    ] {
+        let before = client.call(&["MGET", &a, &b]);
+        let text = format!("{lines};EXEC").replace("@a", &a).replace("@b", &b);
+        let error =
+            client.pipeline(&Vec::from_iter(text.split(';'))).pop().and_then(|it| it.error());
+        assert_eq!(error.is_none(), runs, "{lines}: {error:?}");
+        if let Some(error) = error {
+            assert!(error.contains("could not be atomic") && error.contains("split"), "{error}");
+            assert_eq!(client.call(&["MGET", &a, &b]), before, "{lines}");
         }
     }
 }

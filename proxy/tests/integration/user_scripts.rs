@@ -7,14 +7,19 @@ use codis_testbed::{Client, Redis, Value, encode};
 /// A cluster with a password and two users whose scripts are restricted: `app` by its keys, `calm`
 /// only by its commands.
 fn scripting() -> Cluster {
-    let servers = vec![Redis::start_with_password("sesame"), Redis::start_with_password("sesame")];
+    scripting_over(2)
+}
+
+/// The same with this many servers. With one, no script is refused for its keys.
+fn scripting_over(count: usize) -> Cluster {
+    let servers = (0..count).map(|_| Redis::start_with_password("sesame")).collect();
     let users = format!(
         "product_auth = \"sesame\"\nusers = [{{ name = \"app\", passwords = [\"{HASH}\"], commands \
          = \"+@all -time\", keys = [\"app:*\", \"%R~shared:*\"], channels = [\"news\"] }}, {{ name \
          = \"calm\", passwords = [\"{HASH}\"], commands = \"+@all -@dangerous -xgroup|destroy \
          -delex +sort\", keys = [\"*\"], channels = [\"*\"] }}]"
     );
-    Cluster::over(servers, |options| options.set(&users))
+    Cluster::over(servers, |options| options.set(&users).set("transactions = 'split'"))
 }
 
 /// Runs a script that declares the key `app:{x}` and accesses another one in its code.
@@ -44,7 +49,7 @@ fn is_refused(reply: &Value, word: &str) -> bool {
 
 #[test]
 fn scripts_and_functions_have_the_restrictions_of_the_sessions_user() {
-    let cluster = scripting();
+    let cluster = scripting_over(1);
     let (mut app, mut operator) = (cluster.client(), cluster.client());
     let library = "#!lua name=l\nredis.register_function('f', function(k, a) return \
                    redis.call('get', a[1]) end)";
@@ -84,7 +89,7 @@ fn scripts_and_functions_have_the_restrictions_of_the_sessions_user() {
 
 #[test]
 fn scripts_of_a_restricted_user_cannot_write_the_reserved_keys() {
-    let cluster = scripting();
+    let cluster = scripting_over(1);
     let mut calm = cluster.client();
     calm.run("AUTH calm secret");
     for key in ["__codis_fence__", "__codis_order__", "__codis_copy__"] {
@@ -211,7 +216,7 @@ fn a_script_is_restricted_in_every_transaction_while_its_server_user_comes_and_g
     let tags = [0, 1].map(|server| cluster.key_on(server, "tag"));
     let (mut app, mut operator) = (cluster.client(), cluster.client());
     app.run("AUTH app secret");
-    let script = "return redis.pcall('publish', 'secrets', '1')";
+    let script = "return redis.pcall('publish', 'secrets' .. KEYS[1], '1')";
     let refusals = |client: &mut Client, transaction: &str| {
         let replies = requests(transaction, &tags, script).into_iter().map(|it| client.call(&it));
         let last = replies.last().expect("a reply to EXEC");

@@ -129,7 +129,12 @@ impl Report {
                 continue;
             };
             let follows_default = old["value"] == old["default"] && new["value"] == new["default"];
-            assert!(new["value"] == old["value"] || follows_default, "{old} is now {new}");
+            // Products have begun with it turned on, so the upgrade turns it off.
+            let is_reset = old["name"] == "maint_notifications" && new["value"] == "false";
+            assert!(
+                new["value"] == old["value"] || follows_default || is_reset,
+                "{old} is now {new}"
+            );
         }
     }
 

@@ -41,11 +41,11 @@ fn a_member_skips_removed_settings_once_and_writes_go_on() {
             found.and_then(|it| it["value"].as_str())
         };
         assert_eq!(REMOVED.map(value), [None; 3]);
-        assert_eq!(value("script_keys"), Some("refuse"));
+        assert_eq!(value("script_keys"), None);
         assert_eq!(value("maint_notifications"), Some("false"));
         let log = fixture.read("log");
         assert_skips_each_once(&log);
-        assert!(log.contains("script_keys changes from report to refuse"), "{log}");
+        assert!(log.contains("other servers are refused from now on"), "{log}");
         assert!(log.contains("write_acks of group 1 is lowered from 2 to 1"), "{log}");
 
         // It has written a snapshot, so it does not migrate again.

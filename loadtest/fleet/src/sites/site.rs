@@ -65,7 +65,10 @@ impl Site {
         let mut cluster = Cluster::start(founders, &programs.join("codis-admin"), "");
         let proxies = [1, 2].map(|number| ProxyOptions {
             site: place("codis-proxy", number),
-            ..cluster.proxy_options(&programs.join("codis-proxy")).shards(1)
+            ..cluster
+                .proxy_options(&programs.join("codis-proxy"))
+                .shards(1)
+                .set("transactions = 'split'")
         });
         cluster.try_add_proxies(&proxies).unwrap_or_else(ClusterError::panic::<()>);
         let appends = if persists { "yes" } else { "no" };

@@ -101,7 +101,6 @@ impl Operator {
             groups,
             placement: Arc::default(),
             has_plain_fences: false,
-            copies: Default::default(),
             users: self.users.clone(),
             rules: Default::default(),
         })

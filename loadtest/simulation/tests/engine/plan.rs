@@ -1,6 +1,6 @@
 //! The decisions that are derived from a seed before the run starts: sizes, limits and faults.
 
-use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::config::{ProxyConfig, Transactions};
 use codis_dataplane::engine::Settings;
 use codis_dataplane::topology::WriteAcks;
 
@@ -165,7 +165,10 @@ impl Plan {
             bug,
             calm,
             cut: mode != Mode::Calm { cut: false },
-            settings: Settings::new(&ProxyConfig::default(), "token"),
+            settings: Settings::new(
+                &ProxyConfig { transactions: Transactions::Split, ..ProxyConfig::default() },
+                "token",
+            ),
             nodes: if calm { 1 } else { rng.usize(1..=2) },
             clients: skewed(rng, 4, 16),
             datasets: rng.usize(1..=4),

@@ -224,7 +224,6 @@ impl World {
             slots: (0..SLOT_COUNT).map(initial).collect(),
             placement: Arc::default(),
             has_plain_fences: false,
-            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         };

@@ -37,10 +37,6 @@ impl World {
             // that were copied to them.
             self.set("migration_timeout", "300ms");
         }
-        if self.plan.trouble == Trouble::Losses {
-            // Otherwise the copies that return with older data would wait for an operator.
-            self.set("script_keys", "refuse");
-        }
         if self.plan.big {
             self.set("migration_big_bytes", "1kb");
         }

@@ -1,6 +1,6 @@
 //! The decisions that are derived from a seed before the run starts.
 
-use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::config::{ProxyConfig, Transactions};
 use codis_dataplane::engine::Settings;
 use codis_simulation::data::DbKey;
 
@@ -409,7 +409,10 @@ impl Plan {
 }
 
 fn settings(rng: &mut fastrand::Rng) -> Settings {
-    let mut settings = Settings::new(&ProxyConfig::default(), "token");
+    let mut settings = Settings::new(
+        &ProxyConfig { transactions: Transactions::Split, ..ProxyConfig::default() },
+        "token",
+    );
     settings.follows_group = true;
     settings.databases = 16;
     settings.config.backend_primary_only = true;

@@ -2,7 +2,7 @@
 //! data, and each step can be repeated.
 
 use super::Session;
-use crate::cli::{Consent, Wait};
+use crate::cli::Consent;
 use crate::compat::topom::{self, Topology};
 use crate::{Failure, confirm, output};
 use codis_conventions::text::count;
@@ -172,7 +172,8 @@ impl Session {
         for range in groups.chunk_by(|one, next| one == next) {
             let (gid, end) = (range[0], beg + range.len() as u32 - 1);
             if gid != 0 {
-                let call = self.change(Wait { no_wait: true });
+                // The old proxies do not find any other keys either.
+                let call = self.allowing(vec![api::Harm::HiddenKeys.into()]);
                 self.client
                     .call(api::AssignSlotsRequest { call, beg, end, gid }, Api::assign_slots)
                     .await?;

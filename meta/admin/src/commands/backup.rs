@@ -253,7 +253,7 @@ impl Session {
         Ok(self.client.call(api::GetBackupsRequest {}, Api::get_backups).await?)
     }
 
-    /// Asks before backups are kept for less time. A script needs `--confirm` only to delete some.
+    /// Asks before backups are kept for less time, or no longer have every moment.
     async fn confirm_retention(
         &mut self,
         new: &meta::BackupSchedule,
@@ -261,15 +261,15 @@ impl Session {
         consent: Consent,
     ) -> Result<(), Failure> {
         keep.refuse_ambiguous(new.every_s)?;
+        let present = self.backups().await?.stored.and_then(|stored| stored.schedule);
+        if present.is_some_and(|it| it.continuous) && !new.continuous {
+            confirm::ask("without --continuous, this ends the log of all writes", consent.confirm)?;
+        }
         let effect = self.effect_on_backups(new).await?;
         if effect == RetentionEffect::None {
             return Ok(());
         }
-        confirm::ask_if(
-            effect == RetentionEffect::MayDelete,
-            "this deletes backups earlier",
-            consent.confirm,
-        )
+        confirm::ask("this deletes backups earlier", consent.confirm)
     }
 
     /// What a schedule does to the backups that are kept now. Prints which it deletes.

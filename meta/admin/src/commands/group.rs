@@ -3,6 +3,7 @@
 use super::Session;
 use super::moves::{By, Follow};
 use super::release::Release;
+use crate::cli::MoveConsent;
 use crate::cli::{Consent, TakeOver, Wait};
 use crate::{Failure, confirm, output};
 use clap::Subcommand;
@@ -173,7 +174,7 @@ pub(crate) enum GroupCommand {
         #[arg(long, value_enum, default_value_t = By::Slots)]
         by: By,
         #[command(flatten)]
-        consent: Consent,
+        consent: MoveConsent,
         #[command(flatten)]
         follow: Follow,
     },

@@ -186,6 +186,11 @@ impl Session {
         Some(self.client.change(Duration::ZERO))
     }
 
+    /// The same for a change whose harms the operator has accepted.
+    fn allowing(&mut self, allows: Vec<i32>) -> Option<api::Call> {
+        self.named().map(|call| api::Call { allows, ..call })
+    }
+
     /// Makes a change that has no call of its own, and reports it.
     async fn make(&mut self, change: Change, wait: Wait) -> Result<(), Failure> {
         self.make_by_force(change, false, wait).await

@@ -2,7 +2,7 @@
 
 use super::Session;
 use super::operation::WaitReport;
-use crate::cli::{Consent, Wait};
+use crate::cli::{MoveConsent, Wait};
 use crate::confirm::{self, Answer};
 use crate::output::{self, MoveBar};
 use crate::{Failure, output::Progress};
@@ -124,7 +124,7 @@ impl Session {
     pub(super) async fn migrate(
         &mut self,
         which: Which,
-        consent: Consent,
+        consent: MoveConsent,
         follow: Follow,
     ) -> Result<(), Failure> {
         let (beg, end) = (which.beg.unwrap_or(ALL_SLOTS.0), which.end.unwrap_or(ALL_SLOTS.1));
@@ -166,7 +166,7 @@ impl Session {
         };
         let checked = self.check(&request).await?;
         self.ask_before_moves(&checked, &what, consent)?;
-        self.make_moves(request, &what, follow).await?;
+        self.make_moves(request, checked.needs, &what, follow).await?;
         if !follow.wait {
             return Ok(());
         }
@@ -182,22 +182,21 @@ impl Session {
     }
 
     /// Shows what a check has found, and asks for confirmation if there is a risk. If nobody can be
-    /// asked, only broken requests prevent the moves.
+    /// asked, only harms without their flags prevent the moves.
     pub(super) fn ask_before_moves(
         &self,
         checked: &api::MovesChecked,
         what: &str,
-        consent: Consent,
+        consent: MoveConsent,
     ) -> Result<(), Failure> {
         output::memory(checked.memory.as_ref()).inspect(|table| self.output.said(table));
         refuse_impossible(&checked.no_room)?;
         for note in checked.room.iter().chain(&checked.notes) {
             self.output.said(&format!("note: {note}"));
         }
-        if let Some(parted) = parted(checked) {
-            return confirm::ask(&format!("{parted}\n{what}"), consent.confirm);
-        }
-        let is_told = self.output.is_for_people() && !checked.notes.is_empty();
+        parted(checked).inspect(|requests| eprintln!("{requests}"));
+        let is_asked = confirm::accept(checked.needs(), consent)?;
+        let is_told = self.output.is_for_people() && !checked.notes.is_empty() && !is_asked;
         if is_told && confirm::answer(what, consent.confirm)? == Answer::No {
             return Err(Failure::Said("nothing was moved".to_owned()));
         }
@@ -210,18 +209,19 @@ impl Session {
         &mut self,
         by: By,
         drain_gid: u32,
-        consent: Consent,
+        consent: MoveConsent,
         follow: Follow,
     ) -> Result<(), Failure> {
         let by = api::rebalance_request::By::from(by);
         let request = api::RebalanceRequest { by: by.into(), drain_gid, assign_offline: true };
         let mut plan = self.client.call_for(PLAN_TIME, request, Api::rebalance).await?;
-        let mut no_room = Vec::new();
+        let (mut no_room, mut needs) = (Vec::new(), Vec::new());
         if !plan.moves.is_empty() {
             let moves = plan.moves.clone();
             let request = api::MigrateSlotsRequest { moves, drain_gid, ..Default::default() };
             let checked = self.check(&request).await?;
             let parted = parted(&checked);
+            needs.extend(checked.needs());
             plan.notes.extend(checked.room.into_iter().chain(checked.notes));
             let room = checked.capacity.into_iter().filter(|it| Code::RoomEnough.is_of(it));
             plan.problems.extend(room.chain(checked.problems));
@@ -272,11 +272,12 @@ impl Session {
                 return Ok(());
             }
         }
+        confirm::accept(needs.iter().copied(), consent)?;
         let mut changed = api::Changed::default();
         for range in plan.assignments {
             let range =
                 api::AssignSlotsRequest { call: self.change(Wait { no_wait: false }), ..range };
-            let next = self.client.call(range, Api::assign_slots).await?;
+            let next = self.client.call_for(PLAN_TIME, range, Api::assign_slots).await?;
             changed = next.with_notes(changed.problems);
         }
         let what = format!("{} assigned", count(assigned, "slot"));
@@ -285,7 +286,8 @@ impl Session {
         } else if assigned > 0 {
             self.output.said(&output::changed(&what, &changed));
         }
-        self.make_moves(request, &format!("{slots} will move"), follow).await?;
+        let allows = needs.into_iter().map(i32::from).collect();
+        self.make_moves(request, allows, &format!("{slots} will move"), follow).await?;
         if !follow.wait {
             return Ok(());
         }
@@ -301,11 +303,11 @@ impl Session {
     async fn make_moves(
         &mut self,
         request: api::MigrateSlotsRequest,
+        allows: Vec<i32>,
         what: &str,
         follow: Follow,
     ) -> Result<(), Failure> {
-        let call = self.named();
-        let request = api::MigrateSlotsRequest { call, ..request };
+        let request = api::MigrateSlotsRequest { call: self.allowing(allows), ..request };
         let changed = self.client.call(request, Api::migrate_slots).await?;
         let text = || output::changed(what, &changed);
         let name = "codis.admin.v1.Changed";

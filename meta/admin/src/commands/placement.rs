@@ -4,12 +4,11 @@ use super::Session;
 use super::moves::refuse_lost;
 use super::operation::WaitReport;
 use super::shape::PLAN_TIME;
-use crate::cli::Consent;
+use crate::cli::MoveConsent;
 use crate::confirm::{self, Answer};
 use crate::{Failure, output};
 use clap::{Args, Subcommand};
 use codis_member::client::Api;
-use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use codis_state::operations::Kind;
@@ -63,7 +62,7 @@ pub(crate) enum PlacementCommand {
         #[arg(long)]
         replace: bool,
         #[command(flatten)]
-        consent: Consent,
+        consent: MoveConsent,
         /// Do not wait until the rules are in effect
         #[arg(long)]
         detach: bool,
@@ -83,7 +82,7 @@ pub(crate) enum PlacementCommand {
         #[arg(long, conflicts_with_all = ["db", "keys", "program"])]
         all: bool,
         #[command(flatten)]
-        consent: Consent,
+        consent: MoveConsent,
         /// Do not wait until the change is in effect
         #[arg(long)]
         detach: bool,
@@ -100,7 +99,7 @@ pub(crate) enum PlacementCommand {
 Without a terminal and without --confirm, the rules are only shown.")]
     Suggest {
         #[command(flatten)]
-        consent: Consent,
+        consent: MoveConsent,
         /// Do not wait until the rules are in effect
         #[arg(long)]
         detach: bool,
@@ -165,7 +164,7 @@ impl Session {
                 self.edit(remove, Vec::new(), consent, detach).await
             }
             PlacementCommand::Cancel => {
-                let changed = self.edit_placement(Vec::new(), Vec::new()).await?;
+                let changed = self.edit_placement(Vec::new(), Vec::new(), Vec::new()).await?;
                 self.changed("the change of the rules is cancelled", &changed)
             }
             PlacementCommand::Suggest { consent, detach } => self.suggest(consent, detach).await,
@@ -197,7 +196,7 @@ impl Session {
     }
 
     /// Shows rules for recently refused requests, and adds them if the operator agrees.
-    async fn suggest(&mut self, consent: Consent, detach: bool) -> Result<(), Failure> {
+    async fn suggest(&mut self, consent: MoveConsent, detach: bool) -> Result<(), Failure> {
         let found =
             self.client.call(api::SuggestPlacementRequest {}, Api::suggest_placement).await?;
         let rules: Vec<_> = found.suggestions.iter().flat_map(|one| &one.rules).cloned().collect();
@@ -230,8 +229,9 @@ impl Session {
         &mut self,
         remove: Vec<meta::PlacementRule>,
         add: Vec<meta::PlacementRule>,
+        allows: Vec<i32>,
     ) -> Result<api::Changed, Failure> {
-        let call = self.named();
+        let call = self.allowing(allows);
         let request = api::EditPlacementRequest { call, remove, add };
         Ok(self.client.call(request, Api::edit_placement).await?)
     }
@@ -262,20 +262,14 @@ impl Session {
         &mut self,
         remove: Vec<meta::PlacementRule>,
         add: Vec<meta::PlacementRule>,
-        consent: Consent,
+        consent: MoveConsent,
         detach: bool,
     ) -> Result<(), Failure> {
         let request =
             api::EditPlacementRequest { call: None, remove: remove.clone(), add: add.clone() };
         let checked = self.client.call_for(PLAN_TIME, request, Api::check_placement).await?;
-        let is_overflow = overflows(&checked);
-        let given = Consent { confirm: consent.confirm || is_overflow };
-        self.ask_before_moves(&checked, "keys will move to other groups", given)?;
-        if is_overflow {
-            let what = "this change of the rules makes a server evict keys";
-            confirm::ask(what, consent.confirm)?;
-        }
-        let mut changed = self.edit_placement(remove.clone(), add.clone()).await?;
+        self.ask_before_moves(&checked, "keys will move to other groups", consent)?;
+        let mut changed = self.edit_placement(remove.clone(), add.clone(), checked.needs).await?;
         if detach {
             return self.changed("the change of the rules is queued", &changed);
         }
@@ -329,18 +323,6 @@ impl Session {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
-}
-
-/// Whether a server that has room now would be too small. A full cache evicts keys anyway.
-fn overflows(checked: &api::MovesChecked) -> bool {
-    let evicts =
-        |it: &&Problem| Code::RoomByEviction.is_of(it) || Code::RoomByEvictionOfExpiring.is_of(it);
-    let evicting = checked.problems.iter().filter(evicts).filter_map(|it| it.subject.as_ref());
-    let mut servers = checked.memory.iter().flat_map(|plan| &plan.servers);
-    servers.any(|server| {
-        server.before_bytes() < server.limit_bytes() / 10 * 9
-            && evicting.clone().any(|it| it.server == server.addr)
-    })
 }
 
 fn known(program: &str) -> Result<&'static Program, Failure> {

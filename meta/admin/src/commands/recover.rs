@@ -72,7 +72,7 @@ fn findings(slots: &[Slot], empty: bool) -> String {
             "note: nothing is assigned, because some slots have keys on several groups. If placement \
              rules have changed since the backup, correct them now with `codis-admin placement`, \
              and try again. Otherwise a move has left copies: compare them, and choose with `slots \
-             assign`. Clients then cannot reach the keys on the other group"
+             assign --allow-hidden-keys`. Clients then cannot reach the keys on the other group"
                 .to_owned(),
         );
     }

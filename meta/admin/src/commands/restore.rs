@@ -7,6 +7,7 @@ use super::import_record::{describe, recorded};
 use super::restore_settings::{Missing, user_commands};
 use super::stops::Stops;
 use crate::cli::Consent;
+use crate::cli::{Allow, MoveConsent};
 use crate::output::backups::Listed;
 use crate::output::restore::{self, Plan};
 use crate::{Failure, confirm};
@@ -316,6 +317,9 @@ impl Session {
         let is_untouched = Cell::new(true);
         let write = async {
             if plan.new_rules > 0 {
+                // The rules of a backup are those that its programs have used.
+                let allow = Allow { separation: true, ..Allow::default() };
+                let consent = MoveConsent { confirm: consent.confirm, allow };
                 stops.interrupt(self.edit(missing.replaced, missing.rules, consent, false)).await?;
             }
             is_untouched.set(false);

@@ -1,6 +1,7 @@
 //! `codis-admin create`, `scale`, `apply` and `export`.
 
 use super::Session;
+use crate::cli::{Allow, MoveConsent};
 use crate::confirm::{self, Answer};
 use crate::lists::{self, List};
 use crate::{Failure, declaration, output};
@@ -9,6 +10,7 @@ use clap::Args;
 use codis_conventions::text::count;
 use codis_member::client::{Api, ClientError};
 use codis_problems::Code;
+use codis_problems::consent;
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as meta;
 use meta::command::Change;
@@ -36,6 +38,8 @@ pub(crate) struct Order {
     /// Do not ask for confirmation
     #[arg(long)]
     confirm: bool,
+    #[command(flatten)]
+    allow: Allow,
     /// Only show the plan
     #[arg(long, conflicts_with = "confirm")]
     dry_run: bool,
@@ -104,8 +108,8 @@ pub(crate) struct Apply {
 
 impl Order {
     /// That of `--confirm`, perhaps with `--detach`.
-    pub(super) fn confirmed(detach: bool) -> Self {
-        Self { confirm: true, detach, ..Self::default() }
+    pub(super) fn confirmed(allow: Allow, detach: bool) -> Self {
+        Self { confirm: true, allow, detach, ..Self::default() }
     }
 }
 
@@ -114,6 +118,8 @@ pub(super) fn request(mode: Mode, declared: api::Declaration) -> api::PlanShapeR
         mode: mode.into(),
         declaration: Some(declared),
         caller_version: codis_state::VERSION,
+        // The operator is asked for those that the plan needs.
+        allows: consent::OF_PLANS.map(i32::from).into(),
         ..Default::default()
     }
 }
@@ -247,6 +253,10 @@ impl Session {
                     ));
                 }
             }
+            confirm::accept(
+                plan.needs(),
+                MoveConsent { confirm: order.confirm, allow: order.allow },
+            )?;
             let give_up_after = Duration::from_secs(order.give_up_after);
             let mut expect_epoch = plan.epoch;
             if let Some(users_change) = users_change {

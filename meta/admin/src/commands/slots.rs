@@ -2,6 +2,7 @@
 
 use super::Session;
 use super::moves::{By, Follow, Which};
+use crate::cli::MoveConsent;
 use crate::cli::{Consent, Wait};
 use crate::{Failure, confirm, output};
 use clap::{Args, Subcommand};
@@ -40,6 +41,9 @@ pub(crate) enum SlotsCommand {
         /// The group's number
         #[arg(long)]
         gid: u32,
+        /// Assign them although other groups may have keys in them, which clients cannot find then
+        #[arg(long)]
+        allow_hidden_keys: bool,
         #[command(flatten)]
         wait: Wait,
     },
@@ -75,7 +79,7 @@ their keys would be on several groups.")]
         #[command(flatten)]
         which: Which,
         #[command(flatten)]
-        consent: Consent,
+        consent: MoveConsent,
         #[command(flatten)]
         follow: Follow,
     },
@@ -91,7 +95,7 @@ Without a terminal and without --confirm, the plan is only shown.")]
         #[arg(long, value_enum, default_value_t = By::Slots)]
         by: By,
         #[command(flatten)]
-        consent: Consent,
+        consent: MoveConsent,
         #[command(flatten)]
         follow: Follow,
     },
@@ -121,10 +125,15 @@ impl Session {
                 let slots = self.list_slots().await?;
                 self.output.answer("codis.admin.v1.Slots", &slots, || output::slots(&slots.slots))
             }
-            SlotsCommand::Assign { range, gid, wait } => {
-                let call = self.change(wait);
+            SlotsCommand::Assign { range, gid, allow_hidden_keys, wait } => {
+                let allows =
+                    Vec::from_iter(allow_hidden_keys.then_some(api::Harm::HiddenKeys.into()));
+                let call = self.change(wait).map(|call| api::Call { allows, ..call });
                 let request = api::AssignSlotsRequest { call, beg: range.beg, end: range.end, gid };
-                let changed = self.client.call(request, Api::assign_slots).await?;
+                let changed = self
+                    .client
+                    .call_for(super::moves::PLAN_TIME, request, Api::assign_slots)
+                    .await?;
                 let what = format!("slots {} to {} are on group {gid}", range.beg, range.end);
                 self.changed(&what, &changed)
             }

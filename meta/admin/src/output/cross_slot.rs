@@ -45,11 +45,11 @@ fn requests(of: &api::PlacementSuggestion) -> impl Iterator<Item = String> {
 }
 
 fn request(kind: &CrossSlot) -> String {
-    let CrossSlot { command, database, keys, client, refused, unix_ms, strayed, .. } = kind;
+    let CrossSlot { command, database, keys, client, refused, unix_ms, .. } = kind;
     let keys =
         keys.iter().filter(|key| !key.is_empty()).map(|key| format!("\"{}\"", key.escape_ascii()));
     let mut text = [command.to_uppercase()].into_iter().chain(keys).collect::<Vec<_>>().join(" ");
-    if !kind.script.is_empty() && *strayed == 0 {
+    if !kind.script.is_empty() {
         text.push_str(&format!(" {}", kind.script));
     }
     if *database != 0 {
@@ -60,11 +60,8 @@ fn request(kind: &CrossSlot) -> String {
     }
     if *refused > 0 {
         text.push_str(&format!(": refused {refused} times, last at {}", time_text(*unix_ms)));
-    } else if kind.doubt() != ScriptDoubt::None {
+    } else if !matches!(kind.doubt(), ScriptDoubt::None | ScriptDoubt::ListsUntagged) {
         text.push_str(&format!(": not fully checked, last at {}", time_text(*unix_ms)));
-    } else if *strayed > 0 {
-        let last = time_text(*unix_ms);
-        text.push_str(&format!(": used a key on the wrong server {strayed} times, last at {last}"));
     }
     text
 }

@@ -13,7 +13,7 @@ use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Job, JobError, Node, Wake};
 use codis_state::placement::{self, fails, is_same_kind};
 use codis_state::placement_rules::groups_with_slots;
-use codis_state::script_keys::{self, KIND_BYTES_MAX, KINDS_MAX};
+use codis_state::requests_seen::{self, KIND_BYTES_MAX, KINDS_MAX};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
@@ -61,8 +61,7 @@ fn examples(data: &pb::State, kinds: Vec<(CrossSlot, u64)>) -> Vec<pb::requests_
             let is_own =
                 matches!(kind.doubt(), ScriptDoubt::UnknownText | ScriptDoubt::PlainLibrary);
             let script = is_own.then(|| kind.script.clone());
-            if outcomes.insert((script, kind.database, kind.doubt, fails(&kind), kind.strayed > 0))
-            {
+            if outcomes.insert((script, kind.database, kind.doubt, fails(&kind))) {
                 kind.client.truncate(kind.client.floor_char_boundary(CLIENT_BYTES_MAX));
                 let (cross_slot, hour) = (kind.encode_to_vec(), hours[place]);
                 all.push((place, pb::requests_seen::Kind { cross_slot, hour }));
@@ -87,7 +86,7 @@ impl RequestsSeen {
     /// The kinds that proxies report, and the stored ones that they have forgotten.
     pub(super) fn all(&self, data: &pb::State) -> Vec<CrossSlot> {
         let mut all = self.links.cross_slots();
-        for (kind, _) in script_keys::recorded(data) {
+        for (kind, _) in requests_seen::recorded(data) {
             if !all.iter().any(|known| is_same_kind(known, &kind)) {
                 all.push(kind);
             }
@@ -112,9 +111,13 @@ impl RequestsSeen {
         let watched = self.watched(data) + INTERVAL * u32::from(counts);
         *self.watched.lock() = watched;
         let (recent, older): (Vec<_>, Vec<_>) =
-            script_keys::recorded(data).partition(|(_, hour)| *hour == data.hours);
-        let may_have_misplaced = script_keys::may_have_misplaced(data)
-            || reported.iter().any(|it| it.strayed > 0 && it.doubt() != ScriptDoubt::ListsUntagged);
+            requests_seen::recorded(data).partition(|(_, hour)| *hour == data.hours);
+        // A script that is refused now has written the same keys on the wrong server before.
+        let is_sign = |kind: &CrossSlot| {
+            fails(kind) && (kind.command.starts_with("eval") || kind.command.starts_with("fcall"))
+        };
+        let may_have_misplaced = requests_seen::may_have_misplaced(data)
+            || requests_seen::ran_unchecked(data) && reported.iter().any(is_sign);
         let reported = reported.into_iter().map(|kind| (kind, data.hours));
         let all = recent.into_iter().chain(reported).chain(older);
         let kinds = examples(data, all.filter(|(kind, _)| !self.is_outdated(kind)).collect());
@@ -123,7 +126,8 @@ impl RequestsSeen {
         // The time is stored when it has doubled: after a minute at first, and at least hourly.
         let is_due = watched_s >= stored.watched_s + stored.watched_s.clamp(60, 3600);
         let is_new = (&kinds, may_have_misplaced) != (&stored.kinds, stored.may_have_misplaced);
-        (is_due || is_new).then_some(pb::RequestsSeen { watched_s, kinds, may_have_misplaced })
+        let next = pb::RequestsSeen { watched_s, kinds, may_have_misplaced, ..stored };
+        (is_due || is_new).then_some(next)
     }
 }
 
@@ -169,7 +173,7 @@ mod tests {
         let kinds = examples(&data, seen.map(|(prefix, hour)| kind(prefix, hour)).into());
         data.requests_seen = Some(pb::RequestsSeen { kinds, ..Default::default() });
         assert_eq!(
-            Vec::from_iter(script_keys::recorded(&data)),
+            Vec::from_iter(requests_seen::recorded(&data)),
             [kind("shop:x", 2), kind("mail", 1)]
         );
     }

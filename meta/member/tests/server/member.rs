@@ -121,10 +121,19 @@ impl Operations for FakeServers {
     async fn weigh_by(
         &self,
         addr: &str,
-        _rules: &[codis_proto::meta::v1::PlacementRule],
+        rules: &[codis_proto::meta::v1::PlacementRule],
         keys_max: u64,
     ) -> OperationResult<Vec<SlotWeight>> {
-        self.weigh(addr, keys_max).await
+        let Some(samples) = self.samples.lock().get(addr).cloned() else {
+            return self.weigh(addr, keys_max).await;
+        };
+        let placement = codis_state::placement::Placement::of(rules).expect("they are rules");
+        let mut weights = vec![SlotWeight::default(); 1024];
+        for KeySample { database, keys, .. } in samples {
+            keys.iter()
+                .for_each(|key| weights[usize::from(placement.place(database, key))].keys += 1);
+        }
+        Ok(weights)
     }
 
     async fn index_of(&self, _: &str, _: u32) -> OperationResult<Option<Reason>> {

@@ -65,7 +65,7 @@ async fn slots_do_not_go_to_a_server_whose_keys_belong_elsewhere_by_the_rules() 
     has(&member, "b:1", &["my:a"]);
     let status = assign(&member, own, own, 2).await.expect_err("the key would not be found");
     assert_eq!(status.code(), Code::FailedPrecondition);
-    assert!(status.message().contains("my:a") && status.message().contains("import"), "{status}");
+    assert!(status.message().contains("1 keys") && status.message().contains("import"), "{status}");
 }
 
 /// The name of a key in this slot.
@@ -107,12 +107,12 @@ async fn a_check_of_moves_names_misplaced_keys_but_not_leftovers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_whose_slots_are_on_another_group_are_reported_to_the_operator() {
+async fn a_server_with_keys_of_another_group_gets_no_slots() {
     let member = product().await;
     let own = u32::from(codis_conventions::slots::slot(b"x"));
     assign(&member, own, own, 1).await.expect("assigned");
     has(&member, "b:1", &["x"]);
     let free = (own + 1) % 1024;
-    let notes = assign(&member, free, free, 2).await.expect("assigned");
-    assert!(notes[0].contains("keys in slots that belong to other groups"), "{notes:?}");
+    let status = assign(&member, free, free, 2).await.expect_err("the key would not be found");
+    assert!(status.message().contains("import --from b:1"), "{status}");
 }

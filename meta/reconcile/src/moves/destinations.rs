@@ -57,7 +57,12 @@ impl Destinations {
         if is_reserved(key) || self.change.as_ref().is_some_and(is_elsewhere) {
             return 0;
         }
-        self.lanes[usize::from(self.placement.place(database, key))].0
+        self.lanes[usize::from(self.slot_of(database, key))].0
+    }
+
+    /// The slot that a key has at its destination.
+    pub(super) fn slot_of(&self, database: u32, key: &[u8]) -> u16 {
+        self.placement.place(database, key)
     }
 
     /// The whole databases that leave the source, with their slots.

@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use codis_conventions::info::Replication;
-use codis_conventions::reserved::WAIT_KEY;
+use codis_conventions::reserved::{WAIT_KEY, is_reserved};
 use codis_problems::{Reason, reason};
 use codis_replication::{Command, LinkError, LinkEvent};
 use futures_util::future::{Either, join_all, select};
@@ -23,6 +23,7 @@ use super::link::{CALL_MAX, Link, log_in};
 use super::touched::{Touched, touched};
 use super::trouble::{Trouble, unfit};
 use super::{Member, Mover, Servers};
+use crate::server::versions;
 use codis_client::{Connection, FollowError, Follower, Net, Request, Timeouts, Value, request};
 
 /// How often to check whether the server has created its backlog, and the pause in between.
@@ -64,6 +65,8 @@ pub(super) struct KeyFollower<C> {
     database: u32,
     offset: u64,
     received: u64,
+    /// The stream has the texts of scripts, which do not show the keys that they compute.
+    has_scripts: bool,
 }
 
 /// The followers of one attempt. A server drops a replica that is silent for `repl-timeout`, and a
@@ -155,6 +158,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         // The link's own calls notice a server that is gone.
         let timeouts = Timeouts { start: 2 * CALL_MAX, silence: Duration::MAX };
         let address = link.address().to_owned();
+        let has_scripts = !replicate_effects(link).await?;
         for _ in 0..ATTEMPTS {
             self.have_backlog(link).await?;
             let connect = || log_in(self.net, &address, self.password);
@@ -165,7 +169,14 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                     follower.link.skip_arguments_above(ARGUMENT_BYTES_MAX);
                     let (offset, received) = offsets(&follower);
                     let follower = Arc::new(AsyncMutex::new(follower));
-                    return Ok(KeyFollower { follower, address, database: 0, offset, received });
+                    return Ok(KeyFollower {
+                        follower,
+                        address,
+                        database: 0,
+                        offset,
+                        received,
+                        has_scripts,
+                    });
                 }
                 Err(FollowError::CannotResume) => {}
                 Err(FollowError::Link(LinkError::Refused { command, answer })) => {
@@ -234,6 +245,13 @@ impl<C: Connection> KeyFollower<C> {
             let count = follower.fill(timeout).await.map_err(away)?;
             while let Some(event) = follower.link.next().map_err(|it| away(it.into()))? {
                 if let LinkEvent::Command(command) = event {
+                    if self.has_scripts && is_script_of_client(&command) {
+                        let server = &self.address;
+                        return Err(Trouble::Unfit(reason!(CommandMissing {
+                            server,
+                            command: Reason::quote("DEBUG")
+                        })));
+                    }
                     touched(&command, &mut self.database, |what| tell(&command, what));
                 }
             }
@@ -245,6 +263,22 @@ impl<C: Connection> KeyFollower<C> {
             timeout = WAIT_MIN;
         }
     }
+}
+
+/// Makes a server replicate the commands of scripts in place of their texts, as Redis does by
+/// itself since 5.0. Returns whether it does.
+async fn replicate_effects<C: Connection>(link: &mut Link<C>) -> Result<bool, Trouble> {
+    let release = link.release.as_ref().and_then(|(_, version)| versions::release(version));
+    if release.is_none_or(|release| release >= (5, 0)) {
+        return Ok(true);
+    }
+    let debug = request(&["DEBUG", "lua-always-replicate-commands", "1"]);
+    Ok(!matches!(link.ask(vec![(0, debug)], CALL_MAX).await?.pop(), Some(Value::Error(_))))
+}
+
+fn is_script_of_client(command: &Command<'_>) -> bool {
+    (command.is("EVAL") || command.is("EVALSHA"))
+        && !(command.len() > 3 && is_reserved(command.arg(3)))
 }
 
 fn reason_of(error: FollowError) -> Reason {

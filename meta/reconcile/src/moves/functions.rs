@@ -2,14 +2,16 @@
 //!
 //! A client's FUNCTION LOAD reaches only the masters of groups with slots. So slots take the
 //! libraries along that their new master lacks. If it has another version of a library, that is
-//! replaced only if the master has no slots yet: otherwise nobody here can know which one is right.
-//! Such a master also loses libraries that no group has whose slots move there.
+//! replaced only if the master has no slots yet: otherwise nobody here can know which one is right,
+//! and the move waits. A master without slots also loses libraries that no group has whose slots
+//! move there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::link::{CALL_MAX, Link};
-use super::trouble::Trouble;
+use super::trouble::{Trouble, unfit};
 use codis_client::{Connection, Request, Value, request};
+use codis_conventions::library::original;
 
 /// A function library of a server.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,10 +37,14 @@ pub(super) async fn bring<C: Connection>(
         target.ask(vec![(0, delete)], CALL_MAX).await?;
     }
     for Library { name, code } in libraries {
-        if known.get(&name).is_some_and(|known| !replaces || *known == code) {
-            continue;
-        }
         let (library, from) = (String::from_utf8_lossy(&name), source.address());
+        match known.get(&name) {
+            Some(known) if !replaces && original(known) != original(&code) => {
+                return Err(unfit!(target, LibraryConflicts { library, source: from }));
+            }
+            Some(known) if !replaces || *known == code => continue,
+            _ => {}
+        }
         let load: Request =
             [&b"FUNCTION"[..], b"LOAD", b"REPLACE", &code].map(<[u8]>::to_vec).into();
         let loaded = target.ask(vec![(0, load)], CALL_MAX).await?.pop();

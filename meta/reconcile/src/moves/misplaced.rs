@@ -1,8 +1,8 @@
 //! Keys that are on another group than their owner, and that are not known to be copies.
 //!
-//! Scripts write such keys unless `script_keys` refuses that. They are data. So before other keys
-//! are copied to their place, they go to their owner, and then move like its own. If the owner has
-//! such a key too, only an operator can choose, and the move waits.
+//! Scripts have written such keys under Codis 3.2 and under releases up to 0.6. They are data. So
+//! before other keys are copied to their place, they go to their owner, and then move like its own.
+//! If the owner has such a key too, only an operator can choose, and the move waits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,9 +12,8 @@ use codis_client::{Connection, Net, Value};
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
-use codis_state::script_keys::{guards_copies, may_have_misplaced};
+use codis_state::requests_seen::may_have_misplaced;
 use codis_state::{identity, sweeps};
-use pb::command::Change;
 use pb::slot_action::Phase;
 
 use super::copy::time_to_live;
@@ -29,7 +28,6 @@ use super::returned::{OldCopies, doubt};
 use super::trouble::Trouble;
 use super::walk::Page;
 use super::{Member, Mover, PENDING_MAX, Servers};
-use crate::fence::barriers::Barrier;
 
 /// How many names a scan keeps. The next one finds the others.
 const KEPT_MAX: usize = 100_000;
@@ -136,7 +134,7 @@ impl Misplaced {
 }
 
 /// The slots of other groups whose keys on a group count as written by scripts: the group has swept
-/// them, or it runs scripts that use keys of other servers.
+/// them, or it has run scripts that use keys of other servers.
 pub(super) fn slots_of_scripts(state: &pb::State, group: u32) -> BTreeSet<u32> {
     if !may_have_misplaced(state) || !groups_with_slots(state).contains(&group) {
         return sweeps::undone(state, group, 0).map(|(slot, _)| slot).collect();
@@ -205,30 +203,27 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 && slots.iter().all(stays)
                 && slots.is_subset(&slots_of_scripts(state, group))
         };
-        self.collect(moment, &due, plan.moves.iter().map(|one| one.slot).collect(), still).await
+        self.collect(moment, &due, still).await
     }
 
     /// Brings keys from their holders to their owners, unless one exists twice. It succeeds only
-    /// without keys, because scripts may have written more. `slots` and `still` are those of
-    /// [`Self::refuse_script_keys`] and [`Self::bring_to_owner`].
+    /// without keys, because a scan keeps only some names. `still` is that of
+    /// [`Self::bring_to_owner`].
     pub(super) async fn collect(
         &self,
         moment: &Moment,
         due: &[(&Plan, [&GroupMaster; 2], Misplaced)],
-        slots: Vec<u32>,
         still: impl Fn(&pb::State) -> bool + Clone + Send + 'static,
     ) -> Result<(), Trouble> {
         if due.is_empty() {
             return Ok(());
         }
-        // Scripts keep their keys while the move waits for an operator.
         for (plan, groups, keys) in due {
             let conflicts = self.conflicts(plan, *groups, keys).await?;
             if !conflicts.is_empty() {
                 return Err(Trouble::Unfit(conflicts.in_conflict(*groups)));
             }
         }
-        self.refuse_script_keys(slots).await?;
         for (plan, groups, keys) in due {
             self.bring_to_owner((plan, moment), *groups, keys, still.clone()).await?;
         }
@@ -267,7 +262,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             }
         }
         if conflicts.is_empty() {
-            // Better to wait now than while scripts are refused.
+            // Better to wait now than when the keys exist twice.
             self.settle_on_replicas(&mut link, &plan.rules, owner).await?;
         }
         Ok(conflicts)
@@ -305,44 +300,6 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             }
         }
         result
-    }
-
-    /// Makes all proxies refuse scripts that use keys of other servers, until these slots have
-    /// moved; without slots, until the rules have changed. A script would miss the keys that leave
-    /// its server, and write them again.
-    pub(super) async fn refuse_script_keys(&self, slots: Vec<u32>) -> Result<(), Trouble> {
-        self.tell_proxies(pb::ScriptKeysRefuse { slots, only_copies: false }, None).await
-    }
-
-    /// Keeps scripts away from the places of copies: those of some slots on their target, or else
-    /// those of the next rules. Returns whether scripts could write there until now.
-    pub(super) async fn guard_copies(&self, to: Option<(u32, Vec<u32>)>) -> Result<bool, Trouble> {
-        let (target, slots) = to.unzip();
-        let is_needed = move |state: &pb::State| {
-            let groups = groups_with_slots(state);
-            guards_copies(state) && target.map_or(groups.len() > 1, |it| groups.contains(&it))
-        };
-        if slots.as_ref().is_some_and(Vec::is_empty) || !self.member.read_stale(is_needed).await? {
-            return Ok(false);
-        }
-        let change = pb::ScriptKeysRefuse { slots: slots.unwrap_or_default(), only_copies: true };
-        self.tell_proxies(change, target).await.map(|()| true)
-    }
-
-    /// Returns when no earlier call of a script can run any more, on one group or on all.
-    async fn tell_proxies(
-        &self,
-        change: pb::ScriptKeysRefuse,
-        group: Option<u32>,
-    ) -> Result<(), Trouble> {
-        let began = self.net.now();
-        let outcome = self.member.step(Change::ScriptKeysRefuse(change), 0).await?;
-        let epoch = outcome.map_err(|_| Trouble::Stale)?.epoch;
-        let barrier = move |state: &pb::State| {
-            let groups = group.map_or_else(|| groups_with_slots(state), |it| [it].into());
-            Some(Barrier::of(state, epoch, &groups))
-        };
-        self.close(began, barrier).await
     }
 
     /// Moves keys to their owner, as long as `still` is true for the state. A key stays if the

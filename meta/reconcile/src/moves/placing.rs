@@ -137,9 +137,6 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         followers: &Followers<N::Connection>,
     ) -> Result<(), Trouble> {
         self.clear_destinations(placing, moment).await?;
-        if !placing.copying && self.guard_copies(None).await? {
-            self.clear_destinations(placing, moment).await?;
-        }
         // Slots may have moved since the plan was made. After the next step they no longer do.
         let holds = async || {
             let newest = self.member.read_linearizable(Placing::of).await?;
@@ -227,7 +224,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 due.extend((!own.is_empty()).then_some((plan, [&plan.source, owner], own)));
             }
         }
-        self.collect(moment, &due, Vec::new(), still_changes(placing)).await
+        self.collect(moment, &due, still_changes(placing)).await
     }
 
     /// Fails if two groups use the same server: removing leftovers of one would delete data of the

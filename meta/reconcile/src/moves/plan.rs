@@ -114,7 +114,8 @@ impl Rules {
         let time = |setting| Duration::from_micros(number(setting));
         Rules {
             paused: settings::flag(state, Setting::MigrationDisabled)
-                || !recovery::in_doubt(state).is_empty(),
+                || !recovery::in_doubt(state).is_empty()
+                || codis_state::migration::scripts::pauses_moves(state),
             parallel_slots: number(Setting::MigrationParallelSlots),
             batch_keys: number(Setting::MigrationAsyncNumkeys),
             batch_bytes: number(Setting::MigrationAsyncMaxbytes),
@@ -311,7 +312,7 @@ pub(super) struct Placing {
     pub(super) waits: bool,
     /// The last recorded failure.
     pub(super) failure: Option<codis_problems::Phrase>,
-    /// `script_keys` lets scripts use keys of other servers.
+    /// Scripts may have written keys on other servers, although none is known to do so.
     pub(super) is_lenient: bool,
 }
 
@@ -364,7 +365,7 @@ impl Placing {
             waits: has_to_wait(state, Wanted::Rules),
             has_doubts: !recovery::in_doubt(state).is_empty(),
             failure: next.failure_code.clone(),
-            is_lenient: settings::text(state, Setting::ScriptKeys) != "refuse",
+            is_lenient: codis_state::requests_seen::ran_unchecked(state),
             change,
         })
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use codis_conventions::reserved::SWEPT_KEY;
 use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
-use codis_state::script_keys::tolerates_misplaced;
+use codis_state::requests_seen::tolerates_misplaced;
 use codis_state::{actions, identity, sweeps};
 use pb::command::Change;
 

@@ -92,24 +92,6 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             // Better to wait now than to find out when everything has been copied.
             self.settle_on_replicas(&mut self.open(target).await?, &plan.rules, target).await?;
         }
-        let mut obstacles = self.clear_target(plan, moment, target, slots).await?;
-        let is_new = |one: &&SlotMove| !one.copying && !obstacles.contains_key(&one.slot);
-        let new = Vec::from_iter(slots.iter().filter(is_new).cloned());
-        // Only now, so that scripts keep their keys while the move waits for an operator.
-        if self.guard_copies(Some((target.group, new.iter().map(|it| it.slot).collect()))).await? {
-            obstacles.extend(self.clear_target(plan, moment, target, &new).await?);
-        }
-        Ok(obstacles)
-    }
-
-    /// One scan of [`Self::look_at_target`].
-    async fn clear_target(
-        &self,
-        plan: &Plan,
-        moment: &Moment,
-        target: &GroupMaster,
-        slots: &[SlotMove],
-    ) -> Result<BTreeMap<u32, Reason>, Trouble> {
         let mut unknown = self.remove_copies(plan, moment, target, slots).await?;
         let (group, groups) = (target.group, [target, &plan.source]);
         let known = self.member.read_stale(move |state| slots_of_scripts(state, group)).await?;
@@ -121,7 +103,6 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             new.take(|slot| obstacles.contains_key(&slot));
         }
         if !new.is_empty() {
-            self.refuse_script_keys(new.slots().collect()).await?;
             let (moves, own) = (still_move(plan, group, slots), BTreeSet::from_iter(new.slots()));
             let still = move |state: &pb::State| {
                 moves(state) && own.is_subset(&slots_of_scripts(state, group))

@@ -17,8 +17,6 @@ async fn moved(from: &Redis, to: &Redis) -> (Meta, Reconciler, Vec<u8>) {
     fill(from, 3, KEYS);
     let older = from.snapshot();
     let meta = meta_of(&[from], &[to]).await;
-    // Otherwise an operator decides, because scripts may write among the copies.
-    meta.set("script_keys", "refuse").await;
     let drive = meta.drive("");
     until("its run is known", async || !meta.group_1().await.servers[0].run_id.is_empty()).await;
     queue(&meta, 512, 1023, 2).await;

@@ -6,7 +6,7 @@ use pb::RefusalCode as Code;
 use pb::command::Change;
 
 use crate::refusal::Refusal;
-use crate::version::{FINISH_UPGRADE, V1, V3, V4, V5, V6};
+use crate::version::{FINISH_UPGRADE, V1, V3, V4, V5, V6, V7};
 
 /// The first version that has a change, if that is later than version 2.
 fn since(change: &Change) -> u32 {
@@ -59,6 +59,9 @@ pub(super) fn check(version: u32, change: &Change) -> Result<(), Refusal> {
 
 /// Removes the fields that a version lacks.
 pub(super) fn remove_later_fields(version: u32, change: &mut Change) {
+    if let (..V7, Change::RequestsSeen(it)) = (version, &mut *change) {
+        it.ran_unchecked = false;
+    }
     if version < V6 {
         before_v6(change);
     }

@@ -7,11 +7,13 @@
 //!
 //! - `commands`: the changes and the fields that each version knows.
 //! - [`settings`]: removed settings, and former defaults.
+//! - [`scripts`]: the setting that let scripts run unchecked.
 //! - [`reasons`]: reasons that were stored as English text.
 //! - `v1`, `v1_fields` and `v2`: the rules of the first two releases.
 
 mod commands;
 pub mod reasons;
+pub mod scripts;
 pub mod settings;
 pub(crate) mod v1;
 mod v1_fields;
@@ -72,6 +74,7 @@ pub(crate) fn convert(data: &mut pb::State, version: u32) {
         losses::convert(data);
     }
     if enters(V7, data) {
+        scripts::enter_v7(data);
         settings::enter_v7(data);
     } else if enters(V6, data) {
         settings::enter_v6(data);
@@ -173,6 +176,7 @@ pub(crate) fn adapt_topology(data: &pb::State, topology: &mut pb::Topology) {
     }
     topology.moves = v1::move_rules(data);
     topology.rules.take_if(|_| version < V4);
+    scripts::adapt_topology(data, topology);
     if let Some(rules) = &mut topology.rules {
         rules.checks_functions = version >= V5;
         rules.compatibility = if version == V6 { settings::behaves_as(data) } else { 0 };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use codis_proto::meta::v1 as pb;
 
+use super::scripts::SCRIPT_KEYS;
 use crate::settings::{self, Values};
 use crate::version::{V1, V2, V3, V4, V5, V6, V7};
 
@@ -21,11 +22,12 @@ const RELEASES: [&str; 3] = ["0.4", "0.5", "0.6"];
 const COMPATIBILITY: &str = "compatibility";
 
 /// All removed settings. Stored data and files that have one still open, and it is skipped.
-const REMOVED: [(&str, Removed); 4] = [
+const REMOVED: [(&str, Removed); 5] = [
     ("backend_ping_timeout", Removed::Value("auto")),
     (COMPATIBILITY, Removed::Setting(Values::Choice(&RELEASES), "0.6")),
     ("migration_batch_time", Removed::Setting(Values::Time(100, 1_000_000), "225us")),
     ("migration_big_elements", Removed::Setting(Values::Number(100, 1_000_000_000), "10000")),
+    (SCRIPT_KEYS, Removed::Setting(Values::Choice(&["refuse", "report", "off"]), "report")),
 ];
 
 fn removed(name: &str) -> Option<Removed> {
@@ -62,7 +64,7 @@ fn since(name: &str) -> u32 {
         | "failover_max_lag"
         | "maint_notifications"
         | "replace_after"
-        | "script_keys" => V4,
+        | SCRIPT_KEYS => V4,
         "failover_busy_wait" => V5,
         COMPATIBILITY => V6,
         _ => V1,
@@ -85,10 +87,14 @@ pub(crate) fn former_default(data: &pb::State, name: &str) -> Option<&'static st
         (_, Some(Removed::Setting(_, default))) => Some(default),
         ("migration_async_numkeys", _) if data.version == V1 => Some("500"),
         ("failover_busy_wait", _) if behaves_as(data) == V4 => Some("30s"),
-        ("maint_notifications", _) => Some("false"),
-        ("script_keys", _) => Some("report"),
         _ => None,
     }
+}
+
+/// The value of a removed setting, if the state's version still has it.
+pub(crate) fn former_text<'a>(data: &'a pb::State, name: &str) -> Option<&'a str> {
+    let default = former_default(data, name)?;
+    Some(data.settings.get(name).map_or(default, String::as_str))
 }
 
 /// Whether the state stores this value of a setting, which it does unless that is the default.
@@ -131,10 +137,8 @@ pub(super) fn enter_v7(data: &mut pb::State) {
     if behaves_as(data) == V4 {
         lower_write_acks(data);
     }
-    // Products have begun with `true` since version 4, so it was turned off on purpose.
-    if data.version >= V4 {
-        data.settings.entry("maint_notifications".to_owned()).or_insert("false".to_owned());
-    }
+    // Products have begun with `true` since version 4, so it is no operator's choice.
+    data.settings.remove("maint_notifications");
     data.settings.retain(|name, value| settings::find(name).is_some_and(|it| it.default != value));
     let drop_removed = |all: &mut BTreeMap<String, String>| all.retain(|it, _| !is_removed(it));
     data.goal.iter_mut().for_each(|goal| drop_removed(&mut goal.settings));
@@ -182,5 +186,8 @@ pub(super) fn notes(before: &pb::State, after: &pb::State) -> Vec<String> {
         (old != new)
             .then(|| format!("{name} changes from {old} to {new}, which is its default now"))
     });
-    skipped.chain(changed).chain(after.groups.values().filter_map(lowered)).collect()
+    let checked = super::scripts::may_run_unchecked(before)
+        .then(|| "scripts that use keys of other servers are refused from now on".to_owned());
+    let lowered = after.groups.values().filter_map(lowered);
+    skipped.chain(changed).chain(checked).chain(lowered).collect()
 }

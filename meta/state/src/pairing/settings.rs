@@ -9,18 +9,14 @@ use pb::RefusalCode as Code;
 
 use super::roles::Role;
 use crate::limits::WRITE_ACKS_MAX;
-use crate::migration::settings::{behaves_as, is_removed};
+use crate::migration::scripts::SCRIPT_KEYS;
+use crate::migration::settings::{behaves_as, former_text, is_removed};
 use crate::refusal::Refusal;
-use crate::settings::{SPECS, Setting, set_values, text};
+use crate::settings::{find, set_values, text};
 use crate::{server_settings, version};
 
 /// The settings of the product that a standby takes. This list is a rule of cluster version 6.
-const TAKEN: [Setting; 4] = [
-    Setting::MaintNotifications,
-    Setting::ScriptKeys,
-    Setting::WriteAcks,
-    Setting::WriteAcksTimeout,
-];
+const TAKEN: [&str; 4] = ["maint_notifications", SCRIPT_KEYS, "write_acks", "write_acks_timeout"];
 
 /// The setting of the servers that it takes.
 const NOTIFICATIONS: &str = "notify-keyspace-events";
@@ -31,23 +27,23 @@ const BACKUP: &str = "the backup schedule";
 /// How a setting without a value is shown.
 const UNSET: &str = "not set";
 
-fn name_of(setting: Setting) -> &'static str {
-    SPECS[setting as usize].name
+/// The settings in [`TAKEN`] that the state's version has, with their values.
+fn taken(data: &pb::State) -> impl Iterator<Item = (&'static str, &str)> {
+    let value = |name| find(name).map(|it| text(data, it.setting)).or(former_text(data, name));
+    TAKEN.into_iter().filter_map(move |name| Some((name, value(name)?)))
 }
 
 /// Whether a standby takes this setting of the product or of its servers.
 #[must_use]
 pub fn is_taken(name: &str) -> bool {
-    name == NOTIFICATIONS || TAKEN.map(name_of).contains(&name)
+    name == NOTIFICATIONS || TAKEN.contains(&name)
 }
 
 /// Those of a product.
 #[must_use]
 pub fn of(data: &pb::State) -> pb::SiteSettings {
     let schedule = data.backups.as_ref().and_then(|backups| backups.schedule.as_ref());
-    let values = TAKEN
-        .into_iter()
-        .map(|setting| (name_of(setting), text(data, setting)))
+    let values = taken(data)
         .chain(data.server_settings.get(NOTIFICATIONS).map(|value| (NOTIFICATIONS, &**value)))
         .chain(schedule.map(|it| (BACKUP, if it.continuous { "continuous" } else { "periodic" })));
     pb::SiteSettings {
@@ -89,9 +85,13 @@ fn takes_them(data: &pb::State) -> bool {
 #[must_use]
 pub fn lacks(data: &pb::State, primary: &pb::SiteSettings) -> bool {
     let own = of(data);
-    let mut names = TAKEN.map(name_of).into_iter().chain([NOTIFICATIONS]);
+    let mut names = taken(data).map(|(name, _)| name).chain([NOTIFICATIONS]);
+    let differs = |name| match primary.values.get(name) {
+        None if is_removed(name) => false,
+        value => own.values.get(name) != value,
+    };
     takes_them(data)
-        && (names.any(|name| own.values.get(name) != primary.values.get(name))
+        && (names.any(differs)
             || data.groups.keys().any(|id| own.write_acks.get(id) != primary.write_acks.get(id)))
 }
 
@@ -100,9 +100,7 @@ pub(super) fn take(data: &mut pb::State, primary: &pb::SiteSettings) {
     if !takes_them(data) {
         return;
     }
-    for (name, value) in
-        TAKEN.into_iter().filter_map(|it| primary.values.get_key_value(name_of(it)))
-    {
+    for (name, value) in TAKEN.into_iter().filter_map(|it| primary.values.get_key_value(it)) {
         let _ = set_values(data, &[(name.clone(), value.clone())].into());
     }
     match primary.values.get(NOTIFICATIONS) {

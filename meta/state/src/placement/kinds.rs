@@ -113,10 +113,10 @@ pub fn pattern_of_kind(kind: &CrossSlot) -> String {
     if patterns.is_empty() { "*".into() } else { patterns.join(" ") }
 }
 
-/// Whether requests of this kind were refused, or may have had wrong results.
+/// Whether requests of this kind were refused.
 #[must_use]
 pub fn fails(kind: &CrossSlot) -> bool {
-    kind.refused + kind.strayed > 0
+    kind.refused > 0
 }
 
 /// Whether one entry stands for both. Requests that work are kept apart by the prefixes of their
@@ -124,9 +124,7 @@ pub fn fails(kind: &CrossSlot) -> bool {
 #[must_use]
 pub fn is_same_kind(one: &CrossSlot, other: &CrossSlot) -> bool {
     let facts = |kind: &CrossSlot| (kind.database, kind.doubt, kind.keys.is_empty(), fails(kind));
-    // An entry has the keys of its last request, and a refused one must not hide one that has run.
-    let is_same_outcome = (one.strayed > 0) == (other.strayed > 0);
-    if one.command != other.command || facts(one) != facts(other) || !is_same_outcome {
+    if one.command != other.command || facts(one) != facts(other) {
         return false;
     }
     // No rule with a pattern helps such keys.
@@ -140,11 +138,11 @@ pub fn is_same_kind(one: &CrossSlot, other: &CrossSlot) -> bool {
 
 /// Adds requests to the known ones of their kind.
 pub fn merge(known: &mut CrossSlot, more: &CrossSlot) {
-    let counts = (known.refused + more.refused, known.strayed + more.strayed);
+    let refused = known.refused + more.refused;
     if more.unix_ms >= known.unix_ms {
         known.clone_from(more);
     }
-    (known.refused, known.strayed) = counts;
+    known.refused = refused;
 }
 
 /// Merges several lists of request kinds. Each kind is listed once, with its latest keys and the

@@ -167,6 +167,13 @@ pub(super) fn check(users: &BTreeMap<String, pb::User>) -> Result<(), Refusal> {
     Refusal::unless(is_small, Code::LimitReached, too_many)
 }
 
+/// Shuts out the users of a backup, because any of them may have been revoked since.
+pub(super) fn lock(users: &mut BTreeMap<String, pb::User>) {
+    for user in users.values_mut() {
+        (user.needs_password, user.no_password) = (true, false);
+    }
+}
+
 fn forget_passwords(users: &mut BTreeMap<String, pb::User>) {
     for user in users.values_mut() {
         user.needs_password |= !std::mem::take(&mut user.password_hashes).is_empty();

@@ -140,7 +140,7 @@ fn a_lost_proxy_may_use_a_master_until_a_later_barrier_or_failover_of_its_group(
 }
 
 #[test]
-fn proxies_are_told_how_to_treat_scripts_and_whether_a_dead_master_is_replaced() {
+fn proxies_are_told_whether_a_dead_master_is_replaced() {
     let mut cluster = Cluster::with_groups(1);
     let mut rules_after = |change| {
         let mut followed = cluster.state.topology().clone();
@@ -151,8 +151,6 @@ fn proxies_are_told_how_to_treat_scripts_and_whether_a_dead_master_is_replaced()
     };
     let refuse = pb::ScriptKeys::Refuse;
     assert_eq!(rules_after(group(2)), Some((refuse, false)));
-    assert_eq!(rules_after(set(&[("script_keys", "off")])), Some((pb::ScriptKeys::Off, false)));
-    assert_eq!(rules_after(set(&[("script_keys", "refuse")])), Some((refuse, false)));
     assert_eq!(rules_after(set(&[("failover_after", "0")])), Some((refuse, true)));
     let sentinel = pb::SentinelAdd { address: "10.0.9.1:26379".into() };
     assert_eq!(rules_after(pb::command::Change::SentinelAdd(sentinel)), Some((refuse, false)));

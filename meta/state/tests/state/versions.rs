@@ -185,11 +185,11 @@ fn what_the_third_release_lacks_waits_for_version_4() {
     }
     let spare = Change::SpareAdd(pb::SpareAdd { address: "b:1".into(), ..Default::default() });
     assert_eq!(old.newest(spare.clone()), Err(Code::UnsupportedVersion));
-    assert_eq!(old.newest(set(&[("script_keys", "off")])), Err(Code::SettingUnknown));
+    assert_eq!(old.newest(set(&[("replace_after", "1m")])), Err(Code::SettingUnknown));
     assert_eq!(old.state.topology().rules, None);
     old.raise().unwrap();
     old.newest(spare).unwrap();
-    old.newest(set(&[("script_keys", "off")])).unwrap();
+    old.newest(set(&[("replace_after", "1m")])).unwrap();
     assert!(old.state.topology().rules.is_some());
 }
 
@@ -258,10 +258,10 @@ fn the_upgrade_drops_removed_settings_with_one_line_each_and_brings_todays_defau
     let old = [("compatibility", "0.4"), ("migration_batch_time", "1ms"), ("failover_after", "5s")];
     group.newest(set(&old)).unwrap();
     let values = |group: &Group| {
-        [Setting::FailoverAfter, Setting::FailoverBusyWait, Setting::ScriptKeys]
+        [Setting::FailoverAfter, Setting::FailoverBusyWait]
             .map(|setting| settings::text(group.state.data(), setting).to_owned())
     };
-    assert_eq!(values(&group), ["5s", "30s", "report"]);
+    assert_eq!(values(&group), ["5s", "30s"]);
     let raise = command(Change::VersionRaise(pb::VersionRaise::default()));
     let notes = group.state.migration_notes(&pb::Command { version: VERSION, ..raise });
     assert_eq!(
@@ -270,15 +270,12 @@ fn the_upgrade_drops_removed_settings_with_one_line_each_and_brings_todays_defau
             "compatibility = \"0.4\" is skipped, because this setting has been removed",
             "migration_batch_time = \"1ms\" is skipped, because this setting has been removed",
             "failover_busy_wait changes from 30s to 10s, which is its default now",
-            "script_keys changes from report to refuse, which is its default now",
+            "scripts that use keys of other servers are refused from now on",
         ]
     );
     group.raise().unwrap();
-    assert_eq!(values(&group), ["5s", "10s", "refuse"]);
-    assert_eq!(
-        Vec::from_iter(group.stored().settings.into_keys()),
-        ["failover_after", "maint_notifications"]
-    );
+    assert_eq!(values(&group), ["5s", "10s"]);
+    assert_eq!(Vec::from_iter(group.stored().settings.into_keys()), ["failover_after"]);
     assert_eq!(group.newest(set(&old)), Err(Code::SettingUnknown));
 }
 

@@ -252,6 +252,9 @@ impl Admin for Fake {
     ) -> Result<Response<pb::MovesChecked>, Status> {
         self.read("check_moves", &request, |held| pb::MovesChecked {
             refused: held.suggestions.suggestions.clone(),
+            needs: Vec::from_iter(
+                held.suggestions.suggestions.first().map(|_| pb::Harm::Separation.into()),
+            ),
             notes: held.suggestions.notes.clone(),
             ..Default::default()
         })

@@ -82,6 +82,8 @@ users = [
   "passwordChecksum" $checksum
   "allowDowntime" (not (empty $server.allowDowntime))
   "allowEviction" (not (empty $server.allowEviction))
+  "allowSeparation" (not (empty $server.allowSeparation))
+  "allowModuleLoss" (not (empty $server.allowModuleLoss))
   "userPasswords" $passwords
   "schedule" $schedule
   "allowExpiry" (not (empty $backup.allowExpiry))

@@ -157,7 +157,6 @@ impl Driver {
             slots: slots.collect(),
             placement: Arc::new(Placement::of(&rules).unwrap_or_default()),
             has_plain_fences: false,
-            copies: Default::default(),
             users: user.map(limited_default).unwrap_or_default(),
             rules: Default::default(),
         }));

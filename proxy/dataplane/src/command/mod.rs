@@ -326,8 +326,6 @@ pub enum FanOut {
     Running,
     /// All servers do the same. Returns the first reply, or the first error.
     Alike,
-    /// The same on the cluster port, where another proxy may have just run the command.
-    Repeated,
     /// Asks all servers and adds up their numbers.
     Sum,
     /// Asks all servers and returns the minimum.

@@ -26,16 +26,9 @@ fn shown(key: Option<&[u8]>) -> String {
 /// different servers, with advice. `None` stands for an unknown key, of WATCH or of a script. `why`
 /// is the reason if other requests of its command are served.
 #[must_use]
-pub fn crossslot(
-    placement: &Placement,
-    database: u16,
-    keys: [Option<&[u8]>; 2],
-    why: Option<&str>,
-) -> String {
-    let known: Vec<&[u8]> = keys.into_iter().flatten().collect();
+pub fn crossslot(keys: [Option<&[u8]>; 2], why: Option<&str>, advice: &str) -> String {
     let [one, other] = keys.map(shown);
     let why = why.map(|why| format!(", and {why}")).unwrap_or_default();
-    let advice = advice(placement, database, &known);
     format!("{CROSSSLOT}: {one} and {other} are on different servers{why}; {advice}")
 }
 
@@ -127,7 +120,7 @@ mod tests {
 
     #[test]
     fn keys_on_different_servers_are_named_and_long_ones_cut() {
-        let text = crossslot(&Placement::default(), 0, [Some(b"a\r\n"), Some(&[b'x'; 100])], None);
+        let text = crossslot([Some(b"a\r\n"), Some(&[b'x'; 100])], None, "");
         assert!(
             text.starts_with("CROSSSLOT Keys in request don't hash to the same slot: "),
             "{text}"
@@ -143,12 +136,7 @@ mod tests {
             ("a", "b", "--db 0 --whole"),
             ("my:{a}", "my:{b}", "--db 0 --whole"),
         ] {
-            let text = crossslot(
-                &Placement::default(),
-                0,
-                [Some(one.as_bytes()), Some(other.as_bytes())],
-                None,
-            );
+            let text = advice(&Placement::default(), 0, &[one.as_bytes(), other.as_bytes()]);
             assert!(text.ends_with(&format!("codis-admin placement add {rule}")), "{text}");
         }
     }

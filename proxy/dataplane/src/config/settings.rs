@@ -245,10 +245,11 @@ settings! {
         /// Whether a session is closed when the proxy fails to handle one of its requests.
         /// Otherwise it gets an error.
         (Live, Tuning) session_break_on_failure: bool = false;
-        /// How to run a transaction (MULTI) with keys on several servers: with "split", each server
-        /// runs its part as a separate transaction; "strict" refuses it at EXEC. See
+        /// What happens to a transaction (MULTI) with keys on several servers. With "auto", each
+        /// server runs its part if the transaction only reads, or only sets, expires and deletes
+        /// whole keys; others are refused at EXEC. "split" allows all, and "strict" none. See
         /// docs/using/compatibility.md#transactions.
-        (Live, Tuning) transactions: Transactions = Transactions::Split;
+        (Live, Tuning) transactions: Transactions = Transactions::Auto;
         /// Whether the proxy answers reads of hot keys itself: "on" or "off". Hot keys are read
         /// very often and change seldom. Clients see their own writes at once. See
         /// docs/using/hot-keys.md.

@@ -74,6 +74,7 @@ fn settings() -> Settings {
     settings.ping_us = 0;
     (settings.silent_us, settings.late_us) = (0, u32::MAX);
     settings.replica_lag_us = 0;
+    settings.config.transactions = Transactions::Split;
     // Otherwise HELLO would wait for the servers.
     settings.config.session_redis_version = "7.0.15".into();
     settings
@@ -154,7 +155,6 @@ fn one_group(epoch: u64, master: &str, replicas: &[&str]) -> Arc<Topology> {
         slots: vec![slot; SLOT_COUNT],
         placement: Arc::default(),
         has_plain_fences: false,
-        copies: Default::default(),
         users: Default::default(),
         rules: Default::default(),
     })

@@ -14,10 +14,10 @@
 --- refusal
 -- The error for a name, or nil if the code may use it. The name is that of a key, unless `kind` is:
 --   'channel'
---   'select'        it is a database, which is used from now on
---   'in'            the key is in the database `other`
---   'sort', 'list'  it stands for the keys that match the pattern `other`; the byte 255 is any text
---   'all'           it stands for the keys of all databases
+--   'select'   it is a database, which is used from now on
+--   'in'       the key is in the database `other`
+--   'list'     it stands for the keys that match the pattern `other`; the byte 255 is any text
+--   'all'      it stands for the keys of all databases
 local function __codis_refusal(name, kind, other)
   local state = __codis_state
   if not state then
@@ -26,7 +26,6 @@ local function __codis_refusal(name, kind, other)
     slots, rest = __codis_context:sub(slots, slots + 127), __codis_context:sub(slots + 128)
     state = { mode = mode, database = database, slots = slots, rest = rest, known = {} }
     for i = 1, #__codis_keys do state.known[__codis_keys[i]] = true end
-    state.copies = mode == '?' and __codis_context:match('^%Z*%z(%[%Z*)') or nil
     __codis_state = state
   end
   if type(name) == 'number' then
@@ -39,7 +38,7 @@ local function __codis_refusal(name, kind, other)
     state.database, state.known, __codis_context = name, {}, '^[^%s%S]'
     return
   end
-  if state.note and not state.copies and (state.mode == '?' or state.mode == '~') then
+  if state.note and state.mode == '~' then
     -- A watched call goes on to look for a name that a rule for the noted one would not cover.
     local space = state.space
     if not space or (not kind or kind == 'channel') and name:sub(1, #space) == space
@@ -94,31 +93,19 @@ local function __codis_refusal(name, kind, other)
 
   local what = is_channel and 'channel ' or kind == 'all' and 'any key '
     or kind == 'list' and 'some key of ' or 'key '
-  local is_glob = kind == 'sort' or kind == 'list'
+  local is_glob = kind == 'list'
   if kind == 'all' or is_glob and (not tag or tag:find('\255', 1, true)) then
     if state.slots == ('\255'):rep(128) then return end
   elseif here(tag or name) then
     if not kind then state.known[name] = true end
     -- More keys with this hash tag are likely to follow.
     if is_repeated then __codis_context = '^[^{]*{' .. tag:gsub('%p', '%%%0') .. '}' end
-    if kind ~= 'list' or not is_partial then return end
-    -- The pattern may also match keys that their own hash tags put elsewhere.
-    what = 'part of '
-  end
-
-  -- A copy may be out of date, and a write to it would be lost. A key is one if it is "here" by the
-  -- slots and rules of a place, so each place acts as the state once.
-  if not state.mode then return true end
-  local is_copy = false
-  if state.copies and (not kind or kind == 'in') then
-    state.places = state.places or cjson.decode(state.copies)
-    for _, place in ipairs(state.places) do
-      place.slots, place.rules = place.slots or string.char(unpack(place[1])), place[2] or rules
-      __codis_state = place
-      is_copy = is_copy or not __codis_refusal(name, 'in', database)
+    -- The pattern may also match keys that their own hash tags put elsewhere. Dramatiq lists sets
+    -- whose names never have braces.
+    if not is_glob or not is_partial or state.slots == ('\255'):rep(128)
+      or name:find(':__acks__.', 1, true) then
+      return
     end
-    __codis_state = state
-    if state.note and not is_copy then return end
   end
 
   -- stray.rs reads this text.
@@ -132,22 +119,18 @@ local function __codis_refusal(name, kind, other)
     .. what .. quoted(is_glob and other or name) .. ' in database ' .. database
     .. ' is on another server than ' .. (first and quoted(first) or 'the script')
   -- The code may catch the error, and the operator must still hear of it.
-  if what == 'part of ' then
-    state.remark = state.remark or text
-  elseif state.mode == '~' then
-    -- The namespace that all names share so far, as advice.rs finds it.
-    local known, space = state.space or first or name, nil
-    for _, pattern in ipairs({ '^[^%p]*%p', '^[^:]*:' }) do
-      local own = name:match(pattern)
-      if own and (known:sub(1, #own) == own or known == own:sub(1, -2)) then space = own end
-    end
-    state.space = kind ~= 'list' and not name:find('{', 1, true) and space
-    state.note = 'reported: ' .. text
-  else
-    local is_refused = is_copy or state.mode == '!'
-    state.note = state.note or is_refused and text or 'reported: ' .. text
-    if is_refused then return text end
+  if state.mode == '!' then
+    state.note = state.note or text
+    return text
   end
+  -- The namespace that all names share so far, as advice.rs finds it.
+  local known, space = state.space or first or name, nil
+  for _, pattern in ipairs({ '^[^%p]*%p', '^[^:]*:' }) do
+    local own = name:match(pattern)
+    if own and (known:sub(1, #own) == own or known == own:sub(1, -2)) then space = own end
+  end
+  state.space = not is_glob and not name:find('{', 1, true) and space
+  state.note = text
 end
 
 --- find
@@ -182,7 +165,7 @@ local function __codis_glob(glob, star)
   local wild = star or glob:find('[*?[\\]')
   if not wild then return __codis_refusal(glob) end
   local start = glob:sub(1, wild - 1)
-  if star then return __codis_refusal(start .. '\255', 'sort', glob) end
+  if star then return __codis_refusal(start .. '\255', 'list', glob) end
   -- A hash tag may follow wildcards, as in `*:{user}`. In `-]`, the bracket may only end a range.
   local literal, at, in_class = {}, 1, false
   local last = glob:find('-]', 1, true) or #glob
@@ -349,7 +332,7 @@ end
 
 --- end
 -- What follows the client's code, whose result is in `result`.
-local note = __codis_state and (__codis_state.note or __codis_state.remark)
+local note = __codis_state and __codis_state.note
 -- The proxy would take this error for the server's, and send the call again.
 local own = type(result) == 'table' and rawget(result, 'err')
 note = note or type(own) == 'string' and own:find('^%-?NOSCRIPT') and ''

@@ -2,11 +2,8 @@
 //!
 //! It begins with a Lua pattern for the keys that are in the slot of the call. Lua ends a pattern
 //! at a zero byte, so the checks use the whole argument as that pattern. After the zero follow the
-//! mode, the database, a colon and the slots of the server. A function also gets the placement
-//! rules in JSON, because its library outlasts them.
-//!
-//! If the server has copies, a zero and their places in JSON follow the pattern. Libraries
-//! with the checks of release 0.5 skip that part.
+//! mode (`~` if the call is only watched, or else `!`), the database, a colon and the slots of the
+//! server. A function also gets the placement rules in JSON, because its library outlasts them.
 
 use crate::slots::{SLOT_COUNT, SlotSet};
 use codis_state::placement::{Neighbours, Placement};
@@ -27,20 +24,6 @@ impl SlotBits {
         slots.iter().for_each(|slot| bits[usize::from(slot / 8)] |= 1 << (slot % 8));
         Self(bits)
     }
-
-    pub(crate) fn in_json(&self) -> String {
-        format!("[{}]", self.0.map(|byte| byte.to_string()).join(","))
-    }
-}
-
-/// Which uses of other servers' keys fail. The others are only reported. Its byte is the mode.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Refuses {
-    Nothing = b'?',
-    /// Nothing either, because the call is only watched.
-    NothingYet = b'~',
-    All = b'!',
 }
 
 /// What the checks need to know about a call.
@@ -48,9 +31,8 @@ pub(crate) enum Refuses {
 pub(crate) struct Context<'a> {
     /// Those of its server.
     pub(crate) slots: &'a SlotBits,
-    /// See [`Topology::copies`](crate::topology::Topology::copies).
-    pub(crate) copies: Option<&'a [u8]>,
-    pub(crate) refuses: Refuses,
+    /// The checks only report what a second group would break.
+    pub(crate) is_watched: bool,
     pub(crate) database: u16,
     /// The key that has decided its slot.
     pub(crate) key: Option<&'a [u8]>,
@@ -60,11 +42,7 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     pub(crate) fn for_script(&self) -> Vec<u8> {
         let mut out = self.pattern();
-        if let Some(copies) = self.copies.filter(|_| self.refuses == Refuses::Nothing) {
-            out.push(0);
-            out.extend_from_slice(copies);
-        }
-        out.extend_from_slice(&[0, self.refuses as u8]);
+        out.extend_from_slice(&[0, if self.is_watched { b'~' } else { b'!' }]);
         out.extend_from_slice(itoa::Buffer::new().format(self.database).as_bytes());
         out.push(b':');
         out.extend_from_slice(&self.slots.0);

@@ -3,6 +3,8 @@
 //! The order of statements does not matter here. A variable may have any value that is assigned to
 //! it anywhere.
 
+use super::upvalues::Declaration;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// What an expression is, as far as that matters for keys.
@@ -55,6 +57,10 @@ pub(super) struct Variable<'a> {
     pub(super) uses: usize,
     /// How many of these uses only read its table.
     pub(super) reads: usize,
+    /// How many functions are around its declaration.
+    pub(super) level: usize,
+    /// `None` unless the keyword `local` declares it.
+    pub(super) declaration: Option<Declaration<'a>>,
 }
 
 /// One mention of `redis.call` or `redis.pcall`.
@@ -96,6 +102,12 @@ pub(super) struct Facts<'a> {
     detours: usize,
     /// The script uses `...` outside of functions.
     pub(super) takes_dots: bool,
+    /// Each use of a local variable, with the place of its name.
+    pub(super) mentions: Vec<(usize, usize)>,
+    /// The upvalues of functions that have no room for more.
+    pub(super) crowded: BTreeSet<usize>,
+    /// Calls around its arguments might need more registers or levels than Lua has.
+    pub(super) is_deep: bool,
 }
 
 /// The value that a list of expressions gives to the name at this place; `None` for nil.

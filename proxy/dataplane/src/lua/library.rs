@@ -7,7 +7,9 @@
 use super::plan::{self, Check};
 use super::text::{checks, marked, part, parts_for, replaced};
 use super::{is_lua, parse, split_shebang};
-use codis_conventions::library::{AFTER_CHECKS, BEFORE_LENGTH, CHECKED_BYTES_MAX, original};
+use codis_conventions::library::{
+    AFTER_CHECKS, BEFORE_LENGTH, CHECKED_BYTES_MAX, EDITION, original,
+};
 use memchr::memmem;
 
 /// What the name of a twin begins with.
@@ -33,11 +35,12 @@ pub fn with_checks(library: &[u8]) -> Option<Vec<u8>> {
     }
     let text = [
         shebang,
+        EDITION,
         b"local __codis_context,__codis_state,__codis_keys='' ",
         &replaced(&checks, b"__codis_rules", b"cjson.decode(state.rest)"),
         &replaced(part("register"), b"__codis_end", part("end")),
         AFTER_CHECKS,
-        &marked(code, &plan.checks),
+        &marked(code, &plan.checks, plan.room),
         b"\nend)()\n--[",
         &close[1..],
         b"[",

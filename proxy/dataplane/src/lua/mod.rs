@@ -1,4 +1,4 @@
-//! Makes a client's Lua code notice keys and channels of other servers (`script_keys`).
+//! Makes a client's Lua code notice keys and channels of other servers.
 //!
 //! A script that provably uses only its KEYS is left alone, and costs nothing more. So is a call
 //! whose arguments show that all computed keys are in its slot. In any other, each doubtful
@@ -11,6 +11,7 @@
 //!
 //! - [`tokens`] and [`parse`] read a script, and collect its [`facts`].
 //! - [`plan`] decides from them which expressions are checked, and [`origins`] which calls need it.
+//! - [`upvalues`] makes room for them in functions that Lua would find too large.
 //! - [`text`] writes scripts with checks, and [`library`] does that for functions.
 //! - [`stray`] reads what the checks have found.
 
@@ -25,6 +26,7 @@ pub(crate) mod stray;
 mod tests;
 mod text;
 mod tokens;
+mod upvalues;
 
 use codis_proto::link::v1::ScriptDoubt;
 pub(crate) use text::{Marked, original_of_chunk};

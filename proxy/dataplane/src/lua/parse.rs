@@ -5,10 +5,14 @@
 
 use super::facts::{Expression, Facts, Value, value_at};
 use super::tokens::{self, Kind, Token};
-use ahash::AHashMap;
+use super::upvalues::{Declaration, UPVALUES_MAX};
+use ahash::{AHashMap, AHashSet};
 
 /// Lua refuses deeper nesting too.
 const DEPTH_MAX: usize = 200;
+
+/// Code with more locals, pending values and levels than this is close to a limit of Lua.
+const LOAD_MAX: usize = 180;
 
 /// Unary operators bind more tightly than all binary ones but `^`.
 const UNARY: u8 = 8;
@@ -37,7 +41,10 @@ struct Parser<'a> {
     /// ...and the declarations in scope, each with the variable that it hides.
     declared: Vec<(&'a [u8], Option<usize>)>,
     depth: usize,
-    is_in_function: bool,
+    /// How many values of unfinished lists are kept in registers.
+    pending: usize,
+    /// The upvalues of each function around the next token.
+    upvalues: Vec<AHashSet<usize>>,
     facts: Facts<'a>,
 }
 
@@ -49,7 +56,8 @@ pub(super) fn facts_of(code: &[u8]) -> Option<Facts<'_>> {
         names: AHashMap::new(),
         declared: Vec::new(),
         depth: 0,
-        is_in_function: false,
+        pending: 0,
+        upvalues: Vec::new(),
         facts: Facts::default(),
     };
     parser.statements()?;
@@ -86,15 +94,18 @@ impl<'a> Parser<'a> {
     }
 
     fn list<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        let mut all = vec![item(self)?];
-        while self.accept(",")? {
+        let mut all = Vec::new();
+        while all.is_empty() || self.accept(",")? {
+            self.pending += 1;
             all.push(item(self)?);
         }
+        self.pending -= all.len();
         Some(all)
     }
 
     fn declare(&mut self, name: &'a [u8], source: Option<Value<'a>>) -> usize {
         let variable = self.facts.variable(source.into_iter().collect());
+        self.facts.variables[variable].level = self.upvalues.len();
         self.declared.push((name, self.names.insert(name, variable)));
         variable
     }
@@ -114,6 +125,7 @@ impl<'a> Parser<'a> {
 
     fn descend(&mut self) -> Option<()> {
         self.depth += 1;
+        self.facts.is_deep |= self.declared.len() + self.pending + self.depth > LOAD_MAX;
         (self.depth <= DEPTH_MAX).then_some(())
     }
 
@@ -123,10 +135,16 @@ impl<'a> Parser<'a> {
 
     fn statements(&mut self) -> Option<()> {
         self.descend()?;
+        let block = self.token.span.start;
         while !self.is_at_block_end() {
-            let is_last = matches!(self.text(), b"return" | b"break");
+            let (is_last, outer) =
+                (matches!(self.text(), b"return" | b"break"), self.declared.len());
             self.statement()?;
             self.accept(";")?;
+            for (name, _) in &self.declared[outer..] {
+                let declaration = Declaration { name, block, end: self.end };
+                self.facts.variables[self.names[name]].declaration = Some(declaration);
+            }
             if is_last && !self.is_at_block_end() {
                 return None;
             }
@@ -233,7 +251,7 @@ impl<'a> Parser<'a> {
 
     /// The parameters and the body of a function.
     fn function(&mut self, is_method: bool) -> Option<Value<'a>> {
-        let outer = std::mem::replace(&mut self.is_in_function, true);
+        self.upvalues.push(AHashSet::new());
         let parameters = self.scoped(|parser| {
             let first = parser.facts.variables.len();
             if is_method {
@@ -251,7 +269,9 @@ impl<'a> Parser<'a> {
             parser.statements()?;
             parser.expect("end").map(|()| parameters)
         })?;
-        self.is_in_function = outer;
+        self.facts
+            .crowded
+            .extend(self.upvalues.pop().into_iter().filter(|it| it.len() > UPVALUES_MAX).flatten());
         self.facts.functions.push(parameters);
         Some(Value::Function(self.facts.functions.len() - 1))
     }
@@ -332,7 +352,7 @@ impl<'a> Parser<'a> {
             }
             _ => return None,
         };
-        self.facts.takes_dots |= text == b"..." && !self.is_in_function;
+        self.facts.takes_dots |= text == b"..." && self.upvalues.is_empty();
         Some(self.since(start, value, text == b"..."))
     }
 
@@ -364,6 +384,12 @@ impl<'a> Parser<'a> {
             return Some(self.facts.global(name, span));
         };
         self.facts.variables[variable].uses += 1;
+        self.facts.mentions.push((variable, span.start));
+        for upvalues in self.upvalues[self.facts.variables[variable].level..].iter_mut().rev() {
+            if !upvalues.insert(variable) {
+                break;
+            }
+        }
         Some(Value::Variable(variable))
     }
 

@@ -2,6 +2,8 @@
 
 use super::facts::{Call, Expression, Facts, Value, value_at};
 use super::origins::{Knowledge, Origins};
+use super::text::Insert;
+use super::upvalues;
 use crate::command::{self, Begin, CommandId, Find, Flags, KeySpec, LookupError, ids};
 use crate::resp::request::{Limits, Parsed, Progress, parse};
 use crate::resp::{Request, encode};
@@ -41,6 +43,8 @@ const OF_ALL_KEYS: [CommandId; 5] =
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) checks: Checks,
+    /// What makes room for them.
+    pub(super) room: Vec<Insert>,
     pub(super) registrars: Vec<Range<usize>>,
     pub(super) takes_dots: bool,
     pub(super) changes_keys: bool,
@@ -91,7 +95,12 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
         // A single literal may have no parentheses around it.
         let is_bare = matches!(&call.arguments[..], [only] if !only.is_open);
         let is_of_all = command_of(&call.arguments).is_some_and(|id| OF_ALL_KEYS.contains(&id));
-        if is_of_all || !of_arguments.is_empty() && (is_protected || call.is_indirect || is_bare) {
+        // A computed command may be one of those too.
+        let is_computed =
+            !matches!(call.arguments.first().map(|it| it.value), Some(Value::Literal(_)));
+        let needs_function =
+            is_protected || call.is_indirect || is_bare || is_computed || facts.is_deep;
+        if is_of_all || !of_arguments.is_empty() && needs_function {
             checks.push((call.callee.span.clone(), Check::Function { is_protected }));
         } else {
             checks.extend(of_arguments);
@@ -104,7 +113,7 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
     let is_key = |value: Value<'a>| trusts_keys && is_key(value);
     let origins =
         Origins::of(&facts, names, &Knowledge { is_key: &is_key, is_counter: &is_counter });
-    let of_calls = checks.len();
+    let (of_calls, room) = (checks.len(), upvalues::inserts(&facts));
     aliases.iter().flatten().for_each(|mention| facts.callers[*mention].escapes = false);
     for caller in facts.callers.into_iter().filter(|caller| caller.escapes) {
         checks.push((caller.span, Check::Function { is_protected: caller.is_protected }));
@@ -113,7 +122,7 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
     names_only &= checks.len() == of_calls;
     let Facts { registrars, takes_dots, .. } = facts;
     let origins = origins.filter(|_| names_only);
-    Plan { checks, registrars, takes_dots, changes_keys, names_only, origins }
+    Plan { checks, room, registrars, takes_dots, changes_keys, names_only, origins }
 }
 
 /// Assigns arguments to parameters. Those of a function whose calls are not all known may be

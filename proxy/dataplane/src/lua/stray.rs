@@ -1,17 +1,13 @@
 //! What the checks of a script have found: a key or a channel of another server.
 //!
-//! They raise an error with a text that names it. If they may only report it, or the script catches
-//! the error, its result is wrapped: an array with that text as a status, and the result unless it
-//! is nil. No stored value can look like this, because values are never statuses.
+//! They raise an error with a text that names it. If the call is only watched, or the script
+//! catches the error, its result is wrapped: an array with that text as a status, and the result
+//! unless it is nil. No stored value can look like this, because values are never statuses.
 
 use memchr::memmem::find;
 
 /// How the text begins. It is that of Redis Cluster.
 pub(crate) const START: &[u8] = b"Script attempted to access a non local key in a cluster node: ";
-
-/// What precedes the text in a wrapped result, unless the checks have raised an error. Libraries
-/// that release 0.5 has loaded leave it out.
-pub(crate) const REPORTED: &[u8] = b"reported: ";
 
 /// What follows the length of a wrapped result.
 const WRAPPED: &[u8] = b"\r\n+__codis_stray__ ";
@@ -29,13 +25,10 @@ pub(crate) struct Stray {
 /// What the name of a [`Stray`] stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// A key, a channel or a pattern of SORT.
+    /// A key or a channel.
     Name,
-    /// The pattern of a command that lists keys. It may match some with hash tags.
+    /// The pattern of SORT, or of a command that lists keys. It may match some with hash tags.
     List,
-    /// Such a pattern whose keys are on the script's server, unless they have other hash tags.
-    /// That is never refused.
-    Tagged,
     /// The keys of all databases.
     Everything,
 }
@@ -44,11 +37,10 @@ impl Stray {
     /// Finds the text of the checks in an error or a status.
     pub(crate) fn in_line(line: &[u8]) -> Option<Self> {
         let rest = &line[find(line, START)? + START.len()..];
-        let kinds: [(&[u8], Reach); 5] = [
+        let kinds: [(&[u8], Reach); 4] = [
             (b"key ", Reach::Name),
             (b"channel ", Reach::Name),
             (b"some key of ", Reach::List),
-            (b"part of ", Reach::Tagged),
             (b"any key ", Reach::Everything),
         ];
         let (rest, reach) =

@@ -11,6 +11,7 @@ use crate::command::{Begin, COMMANDS, Command, Find, Flags, KeySpec};
 use codis_conventions::reserved::{KEPT_KEYS, RESERVED_KEYS};
 use codis_state::placement::{Neighbours, Placement};
 use memchr::memmem;
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;
@@ -74,8 +75,9 @@ pub(crate) struct Marked {
 
 impl Marked {
     pub(super) fn new(shebang: &[u8], code: &[u8], plan: Plan) -> Self {
-        let Plan { checks, takes_dots, changes_keys, names_only, origins, .. } = plan;
-        let (shebang, code, parts) = (shebang.to_vec(), marked(code, &checks), parts_for(&checks));
+        let Plan { checks, room, takes_dots, changes_keys, names_only, origins, .. } = plan;
+        let (shebang, code, parts) =
+            (shebang.to_vec(), marked(code, &checks, room), parts_for(&checks));
         Self { shebang, code, parts, takes_dots, changes_keys, names_only, origins }
     }
 
@@ -178,18 +180,50 @@ pub(super) fn replaced(text: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The code with a call around each checked expression.
-pub(super) fn marked(code: &[u8], checks: &Checks) -> Vec<u8> {
-    // At one place, inner checks end before outer ones, and all of them before another begins.
-    let mut inserts = Vec::with_capacity(2 * checks.len());
+/// A text to write into the code. At one place, inner parts end before outer ones, and all of them
+/// before another begins.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Insert {
+    place: usize,
+    begins: bool,
+    /// Where the part that it begins or ends has its other end.
+    other_end: Reverse<usize>,
+    text: Cow<'static, str>,
+}
+
+impl Insert {
+    fn new(
+        place: usize,
+        begins: bool,
+        other_end: usize,
+        text: impl Into<Cow<'static, str>>,
+    ) -> Self {
+        Self { place, begins, other_end: Reverse(other_end), text: text.into() }
+    }
+
+    pub(super) fn before_statement(place: usize, text: String) -> Self {
+        Self::new(place, true, usize::MAX, text)
+    }
+
+    pub(super) fn after_statement(place: usize, text: String) -> Self {
+        Self::new(place, false, 0, text)
+    }
+
+    pub(super) fn before_name(place: usize, text: String) -> Self {
+        Self::new(place, true, place, text)
+    }
+}
+
+/// The code with these inserts, and with a call around each checked expression.
+pub(super) fn marked(code: &[u8], checks: &Checks, mut inserts: Vec<Insert>) -> Vec<u8> {
     for (span, check) in checks {
         let (before, after) = check.texts();
-        inserts.push((span.start, true, Reverse(span.end), before));
-        inserts.push((span.end, false, Reverse(span.start), after));
+        inserts.push(Insert::new(span.start, true, span.end, before));
+        inserts.push(Insert::new(span.end, false, span.start, after));
     }
     inserts.sort_unstable();
     let (mut out, mut copied) = (Vec::new(), 0);
-    for (place, _, _, text) in inserts {
+    for Insert { place, text, .. } in inserts {
         out.extend_from_slice(&code[copied..place]);
         out.extend_from_slice(text.as_bytes());
         copied = place;

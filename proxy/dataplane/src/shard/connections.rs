@@ -257,7 +257,6 @@ mod tests {
             slots,
             placement: Arc::default(),
             has_plain_fences: false,
-            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         }));

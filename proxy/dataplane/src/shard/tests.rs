@@ -38,7 +38,6 @@ impl Running {
             slots: vec![slot; crate::slots::SLOT_COUNT],
             placement: Arc::default(),
             has_plain_fences: false,
-            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         };

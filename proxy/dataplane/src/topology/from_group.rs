@@ -7,7 +7,6 @@ use super::{
     Address, Group, GroupIndex, Process, Rules, Slot, SlotState, Tenure, Topology, WriteAcks,
 };
 use crate::address::check_server;
-use crate::lua::context::SlotBits;
 use crate::slots::SLOT_COUNT;
 use crate::users::CentralUsers;
 use codis_conventions::identity::GROUP_ID_MAX;
@@ -82,10 +81,7 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
         named.iter().filter_map(|id| known.get(id).copied()).collect();
     let slots = topology.slots.iter().enumerate();
     let rules = topology.rules.unwrap_or_default();
-    let with_copies = named.iter().filter(|group| !group.copies.is_empty());
-    let copies = with_copies.map(|group| Ok((group.id, copies_in_json(&group.copies)?)));
     Ok(Topology {
-        copies: copies.collect::<Result<_, _>>()?,
         epoch: topology.epoch,
         slots: slots.map(|(id, slot)| read_slot(id, slot, &named)).collect::<Result<_, _>>()?,
         groups: named.iter().map(|group| read_group(topology, group, datacenter)).collect(),
@@ -93,26 +89,11 @@ pub fn from_group(topology: &pb::Topology, datacenter: &str) -> Result<Topology,
         has_plain_fences: topology.moves.is_some(),
         users: CentralUsers::of(topology),
         rules: Rules {
-            script_keys: rules.script_keys(),
-            collects_misplaced: rules.collects_misplaced,
             access: rules.access(),
             manual_failover: rules.manual_failover,
             maint_notifications: rules.maint_notifications,
         },
     })
-}
-
-/// A list of places. Each has the bytes of a bit map of slots, and its rules if it has its own.
-fn copies_in_json(all: &[pb::Copies]) -> Result<Vec<u8>, NotATopology> {
-    let mut places = Vec::new();
-    for copies in all {
-        let slots = copies.slots.iter().filter(|slot| (**slot as usize) < SLOT_COUNT);
-        let slots = SlotBits::of(&slots.map(|slot| *slot as u16).collect()).in_json();
-        let rules = Placement::of(&copies.rules).map_err(NotATopology::Placement)?.in_lua();
-        let rules = if copies.has_rules { [b",[", &rules[..], b"]"].concat() } else { Vec::new() };
-        places.push([b"[", slots.as_bytes(), &rules, b"]"].concat());
-    }
-    Ok([b"[", &places.join(&b',')[..], b"]"].concat())
 }
 
 /// The groups by number.

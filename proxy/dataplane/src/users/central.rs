@@ -28,7 +28,8 @@ impl CentralUsers {
     pub fn of(topology: &pb::Topology) -> Self {
         let user = |(name, user): (&String, &pb::User)| User {
             name: name.clone(),
-            enabled: user.enabled,
+            // A client certificate must not get around that.
+            enabled: user.enabled && !user.needs_password,
             no_password: user.no_password,
             passwords: user.password_hashes.iter().flat_map(|it| read::hash(it)).collect(),
             permissions: user.permissions.as_ref().map(permissions).unwrap_or_default(),

@@ -324,8 +324,8 @@ fn a_schedule_that_would_delete_backups_earlier_needs_clear_units_and_warns() {
         assert_eq!(keep_days(), days);
     }
     let ran = bed.admin.try_run(&format!("{line} 1w"));
-    assert!(ran.code == Some(0) && ran.err.contains("only 7d"), "it deletes nothing: {}", ran.err);
-    assert_eq!(keep_days(), 7.0);
+    assert!(ran.code == Some(1) && ran.err.contains("only 7d"), "{}", ran.err);
+    assert_eq!(keep_days(), 14.0);
 }
 
 #[test]

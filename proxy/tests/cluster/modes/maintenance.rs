@@ -28,7 +28,8 @@ fn push_before_reply(client: &mut Client) -> Option<Value> {
 
 #[test]
 fn a_proxy_that_stops_sends_clients_of_every_mode_to_another_one() {
-    let (_bed, mut nodes) = start(2);
+    let (bed, mut nodes) = start(2);
+    bed.admin.run("config set maint_notifications true");
     let port = nodes[0].proxy.port();
     let mut moving = notified(port, "node-redis", "internal-ip");
     let mut blocked = notified(port, "go-redis", "internal-ip");
@@ -70,6 +71,7 @@ fn a_proxy_that_stops_sends_clients_of_every_mode_to_another_one() {
 #[test]
 fn a_client_is_told_only_while_it_reads_and_only_what_it_can_use() {
     let (bed, mut nodes) = start(2);
+    bed.admin.run("config set maint_notifications true");
     let port = nodes[0].proxy.port();
     let mut pooled =
         ["go-redis(,go1.22)", "unknown", ""].map(|it| notified(port, it, "internal-ip"));
@@ -118,6 +120,7 @@ fn a_connection_lasts_for_the_announced_time_and_an_idle_one_ends_without_a_mess
 #[test]
 fn an_ipv6_address_has_brackets_and_goes_only_to_a_library_that_reads_them() {
     let (bed, mut nodes, ports) = (Bed::without_proxies(), Vec::new(), [free_port(), free_port()]);
+    bed.admin.run("config set maint_notifications true");
     for port in ports {
         let mut options = bed.proxy_options().set(LONG_DRAIN);
         options.args.push(format!("--host-proxy=[::1]:{port}"));
@@ -133,6 +136,7 @@ fn an_ipv6_address_has_brackets_and_goes_only_to_a_library_that_reads_them() {
 #[test]
 fn a_client_with_tls_is_sent_only_to_a_host_that_the_certificate_covers() {
     let (bed, authority) = (Bed::without_proxies(), Authority::new());
+    bed.admin.run("config set maint_notifications true");
     let Identity { certificate, key } = authority.sign("proxy");
     let (mut nodes, port, other_port) = (Vec::new(), free_port(), free_port());
     for address in [("127.0.0.1", port), ("127.0.0.2", port), ("127.0.0.1", other_port)] {

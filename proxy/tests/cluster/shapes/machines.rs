@@ -94,11 +94,9 @@ fn a_group_on_one_machine_is_announced_and_stays_in_status() {
 fn a_rule_whose_keys_do_not_fit_needs_consent_or_is_refused() {
     let (cluster, servers) = heavy();
     let (admin, add) = (&cluster.admin, "placement add --keys user:* --tag user");
-    for (policy, words) in
-        [("allkeys-lru", "evict keys: use --confirm"), ("noeviction", "do not fit")]
-    {
+    for (policy, words) in [("allkeys-lru", "--allow-eviction"), ("noeviction", "do not fit")] {
         servers.iter().for_each(|it| limit(it, used(it) * 3 / 2, policy));
-        let refusal = admin.refused(add);
+        let refusal = admin.refused(&format!("{add} --confirm"));
         assert!(refusal.contains(words), "{refusal}");
     }
     assert!(!admin.run("placement list").contains("user"));

@@ -274,7 +274,9 @@ fn the_check_of_a_move_counts_the_keys_that_a_queued_rule_will_gather() {
     target
         .client()
         .pipeline(&["CONFIG SET maxmemory 6mb", "CONFIG SET maxmemory-policy allkeys-lru"]);
-    let said = admin.run("slots migrate --beg 7 --end 7 --gid 3 --confirm");
+    let migrate = "slots migrate --beg 7 --end 7 --gid 3";
+    assert!(admin.refused(&format!("{migrate} --confirm")).contains("--allow-eviction"));
+    let said = admin.run(&format!("{migrate} --allow-eviction"));
     assert!(said.contains("it will evict keys"), "{said}");
 }
 

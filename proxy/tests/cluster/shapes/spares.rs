@@ -25,6 +25,7 @@ fn after_a_failover_a_spare_makes_the_group_whole_and_the_old_master_becomes_a_s
     converges("all is replicated", || take(&mut servers, &replica).client().run("DBSIZE") == keys);
     admin.run(&format!("spare add --addr {}", spare.address()));
     admin.run("config set replace_after=1s");
+    take(&mut servers, &master).client().run("CLIENT PAUSE 60000 WRITE");
     let snapshot = take(&mut servers, &master).snapshot();
     take(&mut servers, &master).kill();
     eventually("the group is whole", || groups(admin)[0].1 == [replica.clone(), spare.address()]);

@@ -43,7 +43,9 @@ impl Sites {
     fn of([west, east]: [Vec<MemberOptions>; 2]) -> Self {
         let start = |founders| {
             let mut bed = Bed::of_founders(founders);
-            bed.proxies.push(codis_testbed::Proxy::start(&bed.proxy_options().shards(1)));
+            bed.proxies.push(codis_testbed::Proxy::start(
+                &bed.proxy_options().shards(1).set("transactions = 'split'"),
+            ));
             for server in bed.servers.iter().flatten() {
                 server.client().run("CONFIG SET repl-diskless-sync-delay 0");
             }

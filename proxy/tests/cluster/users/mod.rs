@@ -190,6 +190,7 @@ fn a_declaration_has_users_and_keeps_their_passwords() {
 fn nothing_shows_a_password_and_a_restore_names_the_users_that_need_one() {
     let mut bed = Bed::start(1);
     bed.admin.run("user set shop on >secret +ping");
+    bed.admin.run("user set guest on nopass +ping");
     let backup = file(&bed, "backup", "") + ".new";
     bed.admin.run(&format!("meta backup {backup}"));
     let (member, proxy) = (&bed.group.members[0], &bed.proxies[0]);
@@ -211,6 +212,7 @@ fn nothing_shows_a_password_and_a_restore_names_the_users_that_need_one() {
         assert!(!text.contains("secret") && !text.contains(&HASH[..16]), "{text}");
     }
 
+    bed.admin.run("user remove guest --confirm");
     bed.proxies.iter_mut().for_each(|proxy| proxy.process_mut().kill());
     let member = &mut bed.group.members[0];
     member.kill();
@@ -219,11 +221,12 @@ fn nothing_shows_a_password_and_a_restore_names_the_users_that_need_one() {
     let restore = format!("meta restore {backup} --confirm");
     eventually("it is restored", || {
         let ran = bed.admin.try_run(&restore);
-        ran.code == Some(0) && (ran.out + &ran.err).contains("default (session_auth), shop")
+        ran.code == Some(0) && (ran.out + &ran.err).contains("session_auth lets clients in")
     });
-    let is_named = || bed.admin.try_run("status").out.contains("backups hold none: shop");
-    assert!(is_named());
+    let is_named = || bed.admin.try_run("status").out.contains("revocations: guest, shop");
+    assert!(is_named() && !bed.state().users["guest"].no_password);
     bed.proxies[0].restart();
     eventually("a proxy brings the password back", || !is_named());
     eventually("it works", || lets_in(&bed.proxies[0], "shop secret"));
+    assert!(!lets_in(&bed.proxies[0], "guest any"));
 }

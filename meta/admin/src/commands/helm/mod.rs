@@ -13,12 +13,12 @@ mod values;
 use super::shape::{Order, request};
 use super::{MetaCommand, Session, StandbyCommand};
 use crate::Failure;
+use crate::cli::Allow;
 use crate::cli::Consent;
 use crate::lists::List;
 use api::plan_shape_request::Mode;
 use clap::Subcommand;
 use codis_member::client::Api;
-use codis_problems::{Code, Problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1::pairing::Phase;
 use codis_state::pairing::settings::is_taken;
@@ -152,13 +152,18 @@ impl Session {
         detach: bool,
     ) -> Result<(), Failure> {
         let request = self.wanted(values, mode).await?;
-        let evicts = |it: &Problem| {
-            Code::RoomByEviction.is_of(it) || Code::RoomByEvictionOfExpiring.is_of(it)
-        };
-        if !values.allow_eviction && self.plan_shape(&request).await?.problems.iter().any(evicts) {
-            return Err(Harm::KeysDoNotFit.into());
+        let (eviction, separation, module_loss) =
+            (values.allow_eviction, values.allow_separation, values.allow_module_loss);
+        for harm in self.plan_shape(&request).await?.needs() {
+            return Err(match harm {
+                api::Harm::Eviction if !eviction => Harm::KeysDoNotFit.into(),
+                api::Harm::Separation if !separation => Harm::Separates.into(),
+                api::Harm::ModuleLoss if !module_loss => Harm::LeavesModuleData.into(),
+                _ => continue,
+            });
         }
-        self.reshape(request, Order::confirmed(detach)).await
+        self.reshape(request, Order::confirmed(Allow { eviction, separation, module_loss }, detach))
+            .await
     }
 
     /// Adds the members that the product lacks. With `early`, only those whose pods exist.

@@ -98,6 +98,13 @@ pub(super) enum Harm {
     )]
     KeysDoNotFit,
     #[error(
+        "keys that are used together would be separated, and their requests refused: add the rules \
+         of `codis-admin placement suggest` first, or set server.allowSeparation=true"
+    )]
+    Separates,
+    #[error("data of modules that is in no key would stay behind: set server.allowModuleLoss=true")]
+    LeavesModuleData,
+    #[error(
         "a restart of a server would fail requests: set replicas={}, or server.allowDowntime=true",
         .acks + 1
     )]

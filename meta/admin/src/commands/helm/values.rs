@@ -35,6 +35,8 @@ pub(super) struct Values {
     pub(super) password_checksum: String,
     pub(super) allow_downtime: bool,
     pub(super) allow_eviction: bool,
+    pub(super) allow_separation: bool,
+    pub(super) allow_module_loss: bool,
     /// The variables with each user's passwords.
     pub(super) user_passwords: BTreeMap<String, Vec<String>>,
     /// The options of `backup schedule`. Without any, the schedule is left alone.

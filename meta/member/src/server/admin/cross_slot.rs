@@ -5,19 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use codis_conventions::text::time;
 use codis_problems::{Notes as _, Problem, Reason, english, phrase, problem};
-use codis_proto::admin::v1 as api;
-use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
+use codis_proto::admin::v1::{self as api, Harm};
+use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
 use codis_state::Refusal;
 use codis_state::placement::{self, Advice, Placement, Suggestion};
-use codis_state::script_keys::refuses_unchecked_code;
-use codis_state::settings::{self, Setting};
 use futures_util::future::{join, join_all};
 use tonic::{Request, Status};
 
 use super::owners::KeyOwners;
 use super::plain::OneChange;
-use super::room::Moves;
+use super::room::{Moves, last_rules};
 use super::{indexes, misplaced};
 use crate::server::serving::Serving;
 use crate::server::{refused, survival};
@@ -33,9 +31,9 @@ pub(super) async fn suggest(
     let (owners, mut refused) = (KeyOwners::of(&data), seen(serving, &data));
     let looks_ahead = owner_count(&owners.groups) == 1;
     refused.retain(|kind| looks_ahead || placement::fails(kind));
-    refused.sort_by_key(|kind| std::cmp::Reverse(kind.refused + kind.strayed));
+    refused.sort_by_key(|kind| std::cmp::Reverse(kind.refused));
     let suggestions = placement::suggest(&owners.rules, &refused).map_err(Status::internal)?;
-    let mut notes = if looks_ahead { watch_notes(serving, &data) } else { Vec::new() };
+    let mut notes = Vec::from_iter(looks_ahead.then(|| watch_note(serving, &data)));
     if suggestions.is_empty() {
         return Ok(api::PlacementSuggestions::default().with_notes(notes));
     }
@@ -64,11 +62,8 @@ fn seen(serving: &Serving, data: &pb::State) -> Vec<CrossSlot> {
 }
 
 /// What the knowledge about a product with one group is based on.
-fn watch_notes(serving: &Serving, data: &pb::State) -> Vec<Problem> {
-    let value = settings::text(data, Setting::ScriptKeys);
-    let unchecked = (value != "refuse").then(|| problem!(ScriptChecksOff { value }));
-    let watched = problem!(RequestsWatched { time: time(serving.requests_seen.watched(data)) });
-    [watched].into_iter().chain(unchecked).collect()
+fn watch_note(serving: &Serving, data: &pb::State) -> Problem {
+    problem!(RequestsWatched { time: time(serving.requests_seen.watched(data)) })
 }
 
 /// How many groups have slots, given the group of each.
@@ -167,23 +162,17 @@ pub(super) async fn check_moves(
         let (data, after) = (state.data(), state.after(&change)?);
         let facts = |address: &str| poll.get(address).map(|polled| &polled.last);
         let lessened = survival::lessened((data, &after), &facts, &Machines::polled(&poll));
-        let modules = indexes::module_notes(&indexes::moved(data, &after), &poll);
         let clocks = crate::server::clocks::of_plan(&after, facts);
-        let mut risks: Vec<_> = lessened.into_iter().chain(modules).chain(clocks).collect();
+        let mut risks: Vec<_> = lessened.into_iter().chain(clocks).collect();
         risks.extend(standby.notes_on((data, &after), true));
-        Ok::<_, Refusal>((
-            data.clone(),
-            groups_after_moves(&after),
-            Moves::between(data, &after),
-            risks,
-        ))
+        Ok::<_, Refusal>((data.clone(), after, risks))
     });
-    let (data, after, moves, risks) = read.await?.map_err(refused::by_rule)?;
-    let (refused, basis) = broken(serving, &data, &after)?;
+    let (data, after, risks) = read.await?.map_err(refused::by_rule)?;
+    let checked = harms(serving, (&data, &after), last_rules(&after))?;
+    let (moves, after) = (Moves::between(&data, &after), groups_after_moves(&after));
     let (notes, forecast) =
         join(left_behind(serving, &data, &after), moves.forecast(serving)).await;
-    let checked = api::MovesChecked { refused, ..Default::default() }.with_notes(notes?);
-    Ok(forecast.added_to(checked.with_notes(risks).with_notes(basis)))
+    Ok(forecast.added_to(checked.with_notes(notes?).with_notes(risks)))
 }
 
 /// What may not move along if each slot gets its group in `after`.
@@ -199,67 +188,61 @@ pub(super) async fn left_behind(
     for (master, polled) in givers.values().filter_map(|master| polled.get_key_value(master)) {
         notes.extend(codis_reconcile::risks::of_move(master, &polled.last));
     }
-    notes.extend(unchecked_code(serving, data).filter(|_| !givers.is_empty()));
+    notes.extend(serving.libraries.delay().filter(|_| !givers.is_empty()));
     Ok(notes)
 }
 
-/// Names code that nothing keeps away from the copies of a move, or that is refused for now.
-pub(super) fn unchecked_code(serving: &Serving, data: &pb::State) -> Option<Problem> {
-    let is_unchecked =
-        |kind: &CrossSlot| !matches!(kind.doubt(), ScriptDoubt::None | ScriptDoubt::ListsUntagged);
-    let cause = match settings::text(data, Setting::ScriptKeys) {
-        "off" => "script_keys = off".to_owned(),
-        _ if refuses_unchecked_code(data) => return serving.libraries.delay(data),
-        _ => {
-            let kind = seen(serving, data).into_iter().find(is_unchecked)?;
-            format!("{} {}", kind.command.to_uppercase(), kind.script)
-        }
-    };
-    Some(problem!(MoveMissesUncheckedWrites { cause }))
-}
-
-/// The requests that work in the state `before`, but not once the moves of `after` have ended,
-/// and notes on how complete that list is.
-pub(super) fn broken_by(
+/// What a change does to clients' requests and to the data of modules. It ends with the moves of
+/// `after`, and with these rules.
+pub(super) fn harms(
     serving: &Serving,
-    before: &pb::State,
-    after: &pb::State,
-) -> Result<(Vec<api::PlacementSuggestion>, Vec<Problem>), Status> {
-    broken(serving, before, &groups_after_moves(after))
+    (before, after): (&pb::State, &pb::State),
+    rules: &[pb::PlacementRule],
+) -> Result<api::MovesChecked, Status> {
+    let now = Layout::new(last_rules(before), groups_after_moves(before))?;
+    let then = Layout::new(rules, groups_after_moves(after))?;
+    let parted = parted(&now, &then, seen(serving, before));
+    let suggestions = placement::suggest(rules, &parted).map_err(Status::internal)?;
+    let refused = Vec::from_iter(suggestions.iter().map(|one| show(one, &parted)));
+    let modules =
+        indexes::module_notes(&indexes::moved(before, after, rules), &serving.servers.polled());
+    let needs = [(!refused.is_empty(), Harm::Separation), (!modules.is_empty(), Harm::ModuleLoss)];
+    let needs = needs.into_iter().filter_map(|(is_needed, harm)| is_needed.then_some(harm.into()));
+    let basis = is_first_split(&now.groups, &then.groups).then(|| watch_note(serving, before));
+    let checked = api::MovesChecked { refused, needs: needs.collect(), ..Default::default() };
+    Ok(checked.with_notes(modules).with_notes(basis))
 }
 
-fn broken(
-    serving: &Serving,
-    data: &pb::State,
-    after: &[u32],
-) -> Result<(Vec<api::PlacementSuggestion>, Vec<Problem>), Status> {
-    let (owners, mut kinds) = (KeyOwners::of(data), seen(serving, data));
-    let is_first = is_first_split(&owners.groups, after);
-    kinds.retain(|kind| is_first || !placement::fails(kind));
-    let notes = if is_first { watch_notes(serving, data) } else { Vec::new() };
-    let parted = parted(&owners, after, kinds).map_err(Status::internal)?;
-    let suggestions = placement::suggest(&owners.rules, &parted).map_err(Status::internal)?;
-    Ok((suggestions.iter().map(|one| show(one, &parted)).collect(), notes))
+/// Where keys are: the rules, and the group of each slot.
+struct Layout {
+    placement: Placement,
+    groups: Vec<u32>,
 }
 
-/// The requests of `kinds` that work now, but would not if each slot was on its group in `after`.
-fn parted(
-    owners: &KeyOwners,
-    after: &[u32],
-    kinds: Vec<CrossSlot>,
-) -> Result<Vec<CrossSlot>, String> {
-    let placement = Placement::of(&owners.rules)?;
-    // With a second group, other keys of the same kind are separated too, even if these two are
-    // not.
-    let begins_to_have_several = is_first_split(&owners.groups, after);
-    let are_together = |groups: &[u32], kind: &CrossSlot| {
-        let slots = placement::slots_of(&placement, kind).into_iter();
-        slots.map(|slot| groups[usize::from(slot)]).collect::<BTreeSet<u32>>().len() <= 1
-    };
-    let is_parted = |kind: &CrossSlot| {
-        are_together(&owners.groups, kind) && (begins_to_have_several || !are_together(after, kind))
-    };
-    Ok(kinds.into_iter().filter(is_parted).collect())
+impl Layout {
+    fn new(rules: &[pb::PlacementRule], groups: Vec<u32>) -> Result<Self, Status> {
+        Ok(Self { placement: Placement::of(rules).map_err(Status::internal)?, groups })
+    }
+
+    fn has_together(&self, kind: &CrossSlot) -> bool {
+        let slots = placement::slots_of(&self.placement, kind).into_iter();
+        slots.map(|slot| self.groups[usize::from(slot)]).collect::<BTreeSet<u32>>().len() <= 1
+    }
+}
+
+/// The requests of `kinds` that work `now`, but not `then`.
+fn parted(now: &Layout, then: &Layout, mut kinds: Vec<CrossSlot>) -> Vec<CrossSlot> {
+    // If a rule or the only group holds keys together, others of the same kind are separated even
+    // if these two are not.
+    let is_first = is_first_split(&now.groups, &then.groups);
+    kinds.retain(|kind| {
+        owner_count(&then.groups) > 1
+            && !placement::is_cured(&then.placement, kind)
+            && (is_first
+                || placement::is_cured(&now.placement, kind)
+                || !placement::fails(kind) && now.has_together(kind) && !then.has_together(kind))
+    });
+    kinds
 }
 
 #[cfg(test)]
@@ -269,6 +252,23 @@ mod tests {
 
     fn owners(groups: Vec<u32>) -> KeyOwners {
         KeyOwners { groups, ..KeyOwners::of(&pb::State::default()) }
+    }
+
+    fn parted(before: &[u32], after: &[u32], kinds: Vec<CrossSlot>) -> Vec<CrossSlot> {
+        let layout = |groups: &[u32]| Layout::new(&[], groups.into()).expect("no rules");
+        super::parted(&layout(before), &layout(after), kinds)
+    }
+
+    #[test]
+    fn a_rule_that_goes_parts_the_keys_of_its_requests_unless_there_is_one_group() {
+        let (kinds, whole) = (vec![kind(["a", "b"])], [placement::whole_database(0)]);
+        for (last, expected) in [(1, &[][..]), (2, &kinds[..])] {
+            let groups = [vec![1; 1023], vec![last]].concat();
+            let [now, then] =
+                [&whole[..], &[]].map(|it| Layout::new(it, groups.clone()).expect("rules"));
+            assert_eq!(super::parted(&now, &then, kinds.clone()), expected);
+            assert_eq!(super::parted(&now, &now, kinds.clone()), []);
+        }
     }
 
     fn kind(keys: [&str; 2]) -> CrossSlot {
@@ -281,13 +281,13 @@ mod tests {
         let kinds = || vec![kind(["my:a", "my:b"]), kind(["my:a", "my:c"])];
         let mut after = vec![1; 1024];
         after[usize::from(slots::slot(b"my:b"))] = 2;
-        let first = parted(&owners(vec![1; 1024]), &after, kinds()).expect("no rules");
+        let first = parted(&[1; 1024], &after, kinds());
         assert_eq!(first, kinds(), "with the second group, others of the kind are parted");
         let mut before = vec![1; 1024];
         before[7] = 2;
-        let second = parted(&owners(before), &after, kinds()).expect("no rules");
+        let second = parted(&before, &after, kinds());
         assert_eq!(second, kinds()[..1]);
-        let known = parted(&owners(after.clone()), &after, kinds()).expect("no rules");
+        let known = parted(&after, &after, kinds());
         assert_eq!(known, [], "what is refused already is no news");
     }
 
@@ -296,7 +296,7 @@ mod tests {
         let search = vec![CrossSlot { command: "ft.search".into(), ..CrossSlot::default() }];
         let mut after = vec![1; 1024];
         after[7] = 2;
-        assert_eq!(parted(&owners(vec![1; 1024]), &after, search.clone()), Ok(search.clone()));
+        assert_eq!(parted(&[1; 1024], &after, search.clone()), search);
         let suggestions = placement::suggest(&[], &search).expect("no rules");
         let remedy = show(&suggestions[0], &search).remedy;
         assert_eq!(remedy, "codis-admin placement add --db 0 --whole");

@@ -15,6 +15,7 @@ pub(super) mod change;
 mod cross_slot;
 mod data_backups;
 mod groups;
+mod hidden_keys;
 mod history;
 mod indexes;
 mod key_memory;

@@ -1,6 +1,6 @@
 //! Moves of slots to other groups.
 
-use codis_problems::{Notes as _, Problem, problem};
+use codis_problems::{Notes as _, Problem, attach, consent, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::State;
@@ -10,8 +10,8 @@ use pb::slot_action::Phase;
 use tonic::{Request, Status};
 
 use super::plain::OneChange;
-use super::room::Moves;
-use super::{change, groups, indexes, view};
+use super::room::{Moves, last_rules};
+use super::{change, cross_slot, groups, indexes, view};
 use crate::server::serving::Serving;
 
 /// Queues moves, and reports what they have to wait for. Refuses them if the keys cannot fit.
@@ -27,7 +27,7 @@ pub(super) async fn migrate(
 }
 
 /// Refuses a change whose keys cannot fit into their targets, cannot be read there, or would leave
-/// an index behind. Adds the targets that have no consent to evict keys.
+/// an index behind, and one that does harm without consent. Adds the targets that must not evict.
 pub(super) async fn checked(
     serving: &Serving,
     call: Option<&api::Call>,
@@ -35,23 +35,30 @@ pub(super) async fn checked(
 ) -> Result<Change, Status> {
     let (tried, is_step) = (change.clone(), call.is_some_and(|call| call.goal_step.is_some()));
     // If the state refuses the change, this may be the retry of a call that has already run.
-    let read = move |state: &State| {
-        let (before, after) = (state.data(), state.after(&tried).ok()?);
-        let planned = before.goal.as_ref().filter(|_| is_step).map(|goal| goal.must_fit.clone());
-        Some((Moves::of_change(before, &after), indexes::moved(before, &after), planned))
-    };
-    let Some((moves, databases, planned)) = serving.node.read_stale(read).await? else {
-        return Ok(change);
-    };
+    let read = move |state: &State| Some((state.data().clone(), state.after(&tried).ok()?));
+    let Some((before, after)) = serving.node.read_stale(read).await? else { return Ok(change) };
+    let databases = indexes::moved(&before, &after, last_rules(&after));
     if let Some((_, why)) = indexes::obstacles(serving, &databases).await.pop() {
         return Err(groups::not_fit(serving, why));
     }
-    let found = moves.check(serving).await.map_err(|why| groups::not_fit(serving, why.text))?;
+    let forecast = Moves::of_change(&before, &after).check(serving).await;
+    let forecast = forecast.map_err(|why| groups::not_fit(serving, why.text))?;
+    // The steps of a goal have the consent of its plan.
+    let planned = before.goal.as_ref().filter(|_| is_step).map(|goal| goal.must_fit.clone());
+    if planned.is_none() {
+        let mut needs = Vec::from_iter(
+            cross_slot::harms(serving, (&before, &after), last_rules(&after))?.needs(),
+        );
+        needs.extend(forecast.evicts().then_some(api::Harm::Eviction));
+        if let Some(refusal) = consent::missing(&needs, call.map_or(&[], |it| &it.allows)).first() {
+            return Err(attach(groups::not_fit(serving, &refusal.text), refusal));
+        }
+    }
     if let Change::SlotActionCreate(pb::SlotActionCreate { must_fit, .. })
     | Change::PlacementEdit(pb::PlacementEdit { must_fit, .. }) = &mut change
     {
         // An operator has seen only what was foreseen when the plan was made.
-        *must_fit = planned.unwrap_or(found);
+        *must_fit = planned.unwrap_or(forecast.must_fit);
     }
     Ok(change)
 }

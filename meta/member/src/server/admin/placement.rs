@@ -8,7 +8,7 @@ use pb::command::Change;
 use tonic::{Request, Status};
 
 use super::plain::OneChange as _;
-use super::room::Moves;
+use super::room::{Moves, last_rules};
 use super::{change, cross_slot, moves};
 use crate::server::refused;
 use crate::server::serving::Serving;
@@ -26,12 +26,17 @@ pub(super) async fn edit(
     mut request: Request<api::EditPlacementRequest>,
 ) -> Result<api::Changed, Status> {
     let change = in_order(serving, request.get_mut()).await?;
-    let (metadata, _, api::EditPlacementRequest { call, .. }) = request.into_parts();
-    let change = moves::checked(serving, call.as_ref(), change).await?;
+    let (metadata, _, api::EditPlacementRequest { call, remove, add }) = request.into_parts();
+    // To cancel a change leaves all keys where they are.
+    let change = match remove.is_empty() && add.is_empty() {
+        true => change,
+        false => moves::checked(serving, call.as_ref(), change).await?,
+    };
     change::with(serving, &metadata, call, change).await
 }
 
-/// Compares the keys that a change of the rules would move with the room on their targets.
+/// Lists the requests that a change of the rules would break, and compares the keys that it would
+/// move with the room on their targets.
 pub(super) async fn check(
     serving: &Serving,
     request: Request<api::EditPlacementRequest>,
@@ -39,23 +44,15 @@ pub(super) async fn check(
     let mut edit = request.into_inner();
     let added = edit.add.clone();
     let change = in_order(serving, &mut edit).await?;
-    let read = serving.node.read(move |state| {
-        let data = state.data();
-        let after = state.after(&change);
-        after.map(|after| (Moves::of_change(data, &after), last_rules(&after), data.clone()))
-    });
-    let (moves, rules, data) = read.await?.map_err(refused::by_rule)?;
-    let unchecked =
-        cross_slot::unchecked_code(serving, &data).filter(|_| !moves.sources().is_empty());
-    let notes = added.iter().filter_map(|rule| shadow_note(&rules, rule)).chain(unchecked);
+    let read =
+        serving.node.read(move |state| state.after(&change).map(|it| (state.data().clone(), it)));
+    let (data, after) = read.await?.map_err(refused::by_rule)?;
+    let (moves, rules) = (Moves::of_change(&data, &after), last_rules(&after));
+    let checked = cross_slot::harms(serving, (&data, &after), rules)?;
+    let unchecked = serving.libraries.delay().filter(|_| !moves.sources().is_empty());
+    let notes = added.iter().filter_map(|rule| shadow_note(rules, rule)).chain(unchecked);
     let notes = notes.chain(serving.standby.notes_on((&data, &data), !moves.sources().is_empty()));
-    Ok(moves.forecast(serving).await.added_to(api::MovesChecked::default().with_notes(notes)))
-}
-
-/// The rules after the pending change, or else those in force.
-fn last_rules(data: &pb::State) -> Vec<pb::PlacementRule> {
-    let placement = data.placement.clone().unwrap_or_default();
-    placement.change.map_or(placement.rules, |change| change.rules)
+    Ok(moves.forecast(serving).await.added_to(checked.with_notes(notes)))
 }
 
 /// Puts the rules of a request into their order, and returns its change.
@@ -64,7 +61,7 @@ async fn in_order(
     edit: &mut api::EditPlacementRequest,
 ) -> Result<Change, Status> {
     if edit.add.iter().any(is_of_whole_database) {
-        let rules = serving.node.read(|state| last_rules(state.data()));
+        let rules = serving.node.read(|state| last_rules(state.data()).to_vec());
         put_first(&rules.await?, edit);
     }
     Ok(edit.clone().take_apart().1)

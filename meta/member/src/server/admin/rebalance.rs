@@ -7,14 +7,14 @@ use codis_problems::{Code as ProblemCode, Problem, problem, texts};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::operations::{self, Scope, Wanted};
-use codis_state::placement_rules::groups_with_slots;
+use codis_state::placement_rules::{groups_of_slots, groups_with_slots};
 use codis_state::{Refusal, goal};
 use futures_util::future::try_join_all;
 use pb::RefusalCode as Code;
 use tonic::{Request, Status};
 
 use super::plan::{self, Move, Sizes, Slot};
-use super::{groups, indexes, moves};
+use super::{groups, hidden_keys, indexes, moves};
 use crate::server::refused;
 use crate::server::serving::Serving;
 use crate::server::shape::capacity;
@@ -27,7 +27,6 @@ struct Look {
     masters: BTreeMap<u32, String>,
     slots: Vec<pb::Slot>,
     notes: Vec<Problem>,
-    has_served: bool,
     whole_databases: Vec<indexes::Holder>,
     /// The groups that get no slots, because other commands are emptying them.
     leaving: BTreeSet<u32>,
@@ -76,8 +75,10 @@ pub(super) async fn plan(
     slots.retain(|slot| slot.group != 0);
     if assigns {
         look.notes.retain(|note| !ProblemCode::PlanOmitsOffline.is_of(note));
-        let is_used = look.has_served && !offline.is_empty();
-        look.notes.extend(is_used.then(|| problem!(PlanAssignsUsed { count: offline.len() })));
+        let data = serving.node.read_stale(|state| state.data().clone()).await?;
+        let mut after = groups_of_slots(&data);
+        offline.iter().for_each(|one| after[one.slot as usize] = one.to);
+        hidden_keys::refuse(serving, &data, &after).await?;
     }
     if drained == 0 {
         let fixed = indexes::fixed_slots(serving, &look.whole_databases).await;
@@ -174,7 +175,6 @@ fn look(data: &pb::State, drained: u32) -> Result<Look, Refusal> {
         masters,
         slots: data.slots.clone(),
         notes,
-        has_served: data.has_served,
         whole_databases: indexes::holders(data),
     })
 }

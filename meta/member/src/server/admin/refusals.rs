@@ -1,15 +1,14 @@
-//! Requests that proxies have refused, and scripts that may be wrong: what `status` and the metrics
-//! show of them. Many programs hide errors, so nobody else may notice.
+//! Requests that proxies have refused: what `status` and the metrics show of them. Many programs
+//! hide errors, so nobody else may notice.
 
 use std::cmp::Reverse;
 
-use codis_problems::{Problem, Reason, Severity, problem, reason};
-use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
+use codis_problems::{Problem, Reason, Severity, problem};
+use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
 use codis_service::exposition::Kind::Counter;
 use codis_service::exposition::Page;
 use codis_state::placement::{self, pattern_of_kind};
-use codis_state::settings::{self, Setting};
 
 use super::cross_slot::show;
 use super::owners::KeyOwners;
@@ -22,7 +21,7 @@ const RECENT_MS: u64 = 3_600_000;
 const WARNING_COUNT: u64 = 10;
 const WARNING_MS: u64 = 300_000;
 
-/// How many problems with one code `status` has at most.
+/// How many of these problems `status` has at most.
 const SHOWN_MAX: usize = 5;
 
 fn is_recent(kind: &CrossSlot, unix_ms: u64) -> bool {
@@ -41,7 +40,7 @@ fn with_cures(data: &pb::State, mut kinds: Vec<CrossSlot>) -> Vec<(CrossSlot, St
         let cure = show(&one, &kinds).remedy;
         all.extend(one.requests.iter().map(|place| (kinds[*place].clone(), cure.clone())));
     }
-    all.sort_by_key(|(kind, _)| Reverse(kind.refused + kind.strayed));
+    all.sort_by_key(|(kind, _)| Reverse(kind.refused));
     all
 }
 
@@ -54,19 +53,15 @@ pub(super) fn problems(data: &pb::State, mut kinds: Vec<CrossSlot>, unix_ms: u64
     kinds.retain(|kind| is_recent(kind, unix_ms));
     let mut found: Vec<Problem> = Vec::new();
     for (kind, advice) in with_cures(data, kinds) {
-        for problem in
-            [refusal(&kind, &advice, unix_ms), doubt(&kind, &advice, data)].into_iter().flatten()
-        {
-            let alike = found.iter().filter(|known| known.code == problem.code).count();
-            if alike < SHOWN_MAX && !found.contains(&problem) {
-                found.push(problem);
-            }
+        let problem = refusal(&kind, &advice, unix_ms);
+        if found.len() < SHOWN_MAX && !found.contains(&problem) {
+            found.push(problem);
         }
     }
     found
 }
 
-fn refusal(kind: &CrossSlot, advice: &str, unix_ms: u64) -> Option<Problem> {
+fn refusal(kind: &CrossSlot, advice: &str, unix_ms: u64) -> Problem {
     let (count, command) = (kind.refused, kind.command.to_uppercase());
     let (pattern, database, client) = (pattern_of_kind(kind), kind.database, &kind.client);
     let mut problem = problem!(RequestsRefused {
@@ -80,42 +75,14 @@ fn refusal(kind: &CrossSlot, advice: &str, unix_ms: u64) -> Option<Problem> {
     if count < WARNING_COUNT || kind.unix_ms + WARNING_MS < unix_ms {
         problem.set_severity(Severity::Note);
     }
-    (count > 0).then_some(problem)
-}
-
-/// The problem of a script that has run although it may be wrong.
-fn doubt(kind: &CrossSlot, advice: &str, data: &pb::State) -> Option<Problem> {
-    let mode = settings::text(data, Setting::ScriptKeys);
-    if kind.strayed == 0 || mode == "off" {
-        return None;
-    }
-    let (client, database, script) = (&kind.client, kind.database, &kind.script);
-    let key = kind.keys.last().map_or("*".to_owned(), |key| key.escape_ascii().to_string());
-    let reason = match kind.doubt() {
-        // It ran before the setting was changed.
-        ScriptDoubt::None if mode == "refuse" => return None,
-        ScriptDoubt::None => {
-            return Some(problem!(ScriptUsesKeyElsewhere { client, key, database, advice }));
-        }
-        ScriptDoubt::ListsUntagged => {
-            return Some(problem!(ScriptListsUntagged { client, key, database, advice }));
-        }
-        ScriptDoubt::HiddenCode => reason!(HiddenCode {}),
-        ScriptDoubt::TooLarge => reason!(ScriptTooLarge {}),
-        // Only plans name it.
-        ScriptDoubt::UnknownText => return None,
-        ScriptDoubt::NotLua => reason!(NotLua {}),
-        ScriptDoubt::PlainLibrary => reason!(PlainLibrary {}),
-    };
-    Some(problem!(ScriptUnchecked { client, script, database, reason, advice }))
+    problem
 }
 
 /// The refusals that no rule has cured.
 pub(in crate::server) struct Refused(Vec<(CrossSlot, String)>);
 
 impl Refused {
-    pub(in crate::server) fn of(data: &pb::State, mut kinds: Vec<CrossSlot>) -> Self {
-        kinds.retain(|kind| kind.refused > 0);
+    pub(in crate::server) fn of(data: &pb::State, kinds: Vec<CrossSlot>) -> Self {
         Self(with_cures(data, kinds))
     }
 

@@ -42,11 +42,8 @@ pub(super) async fn check(
 pub(in crate::server) fn consequences(before: &pb::State, after: &pb::State) -> Vec<Problem> {
     let ends = |setting| number(before, setting) > 0 && number(after, setting) == 0;
     let becomes = |setting, value| text(before, setting) != value && text(after, setting) == value;
-    let (checks, quorum) =
-        (text(after, Setting::ScriptKeys), number(after, Setting::SentinelQuorum));
+    let quorum = number(after, Setting::SentinelQuorum);
     let sentinels = after.sentinels.len() as u64;
-    let is_unchecked = becomes(Setting::ScriptKeys, "off")
-        || (text(before, Setting::ScriptKeys) == "refuse" && checks != "refuse");
     let lacks_quorum = (number(before, Setting::SentinelQuorum)..quorum).contains(&sentinels);
     [
         (ends(Setting::FailoverAfter), problem!(FailoverOff {})),
@@ -55,7 +52,6 @@ pub(in crate::server) fn consequences(before: &pb::State, after: &pb::State) -> 
         (ends(Setting::ReplaceAfter), problem!(SparesOff {})),
         (becomes(Setting::MigrationDurability, "none"), problem!(DurabilityOff {})),
         (becomes(Setting::FailoverKeepDiverged, "false"), problem!(DivergedDiscarded {})),
-        (is_unchecked, problem!(ScriptChecksOff { value: checks })),
         (lacks_quorum, problem!(SentinelsTooFew { count: sentinels, needed: quorum })),
     ]
     .into_iter()

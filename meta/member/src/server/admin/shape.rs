@@ -1,18 +1,19 @@
 //! The calls about the shape of the product and its spares. [`crate::server::shape`] has the rules.
 
 use api::plan_shape_request::Mode;
-use codis_problems::{Notes as _, Problem, attach, phrase, problem};
+use codis_problems::{Notes as _, Problem, attach, consent, phrase, problem};
 use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Observation, OperationError, only_copy};
+use codis_state::placement_rules::groups_of_slots;
 use codis_state::server_settings::HARMLESS;
 use codis_state::{State, goal, identity, server_address};
 use futures_util::{StreamExt as _, stream};
 use pb::command::Change;
 use tonic::{Request, Status};
 
-use super::room::{Capacity, Forecast, Moves};
-use super::{change, cross_slot, groups};
+use super::room::{Capacity, Forecast, Moves, last_rules};
+use super::{change, cross_slot, groups, hidden_keys};
 use crate::server::serving::Serving;
 use crate::server::shape::plan::{self, Planned};
 use crate::server::shape::wanted::{self, Wanted};
@@ -187,22 +188,27 @@ async fn plan_once(
         let try_all =
             move |state: &State| changes.iter().try_for_each(|it| state.after(it).map(drop));
         serving.node.read_stale(try_all).await?.map_err(refused::by_rule)?;
-        let (refused, notes) = cross_slot::broken_by(serving, &data, &after)?;
+        let rules = goal.placement.as_ref().map_or(last_rules(&after), |it| &it.rules);
+        let api::MovesChecked { refused, needs, problems: notes, .. } =
+            cross_slot::harms(serving, (&data, &after), rules)?;
         let groups = cross_slot::groups_after_moves(&after);
         let mut risks = cross_slot::left_behind(serving, &data, &groups).await?;
         let by_rules =
             goal.placement.as_ref().and_then(|it| Moves::by_rules((&data, &after), &it.rules));
         if by_rules.is_some_and(|moves| !moves.sources().is_empty()) {
-            let unchecked = cross_slot::unchecked_code(serving, &data);
+            let unchecked = serving.libraries.delay();
             risks.extend(unchecked.filter(|it| !risks.contains(it)));
         }
         let seen = |address: &str| plan::last_seen(&facts, &looks, address);
         risks.extend(clocks::of_plan(&after, seen));
-        plan = api::ShapePlan { refused, ..plan }.with_notes(notes).with_notes(risks);
+        plan = api::ShapePlan { refused, needs, ..plan }.with_notes(notes).with_notes(risks);
         plan.survival = surroundings.survival_after(&after, &seen);
         plan.obstacles.extend(refused_setting(serving, &goal).await);
         plan.obstacles.extend(Moves::between(&data, &after).lacking_type(serving, seen).await);
         check_memory(serving, (&data, &after), &goal, &mut plan).await;
+        plan.obstacles
+            .extend(hidden_keys::obstacle(serving, &data, &groups_of_slots(&after)).await);
+        plan.obstacles.extend(consent::missing(&Vec::from_iter(plan.needs()), &request.allows));
         plan.change.take_if(|_| !plan.obstacles.is_empty());
     }
     if let Some(users) = declared.users.filter(|_| is_apply) {
@@ -256,13 +262,16 @@ async fn check_memory(
     for note in serving.standby.notes_on((data, after), !whole.sources().is_empty()) {
         plan.note(note);
     }
-    let Forecast { mut verdicts, memory, mut must_fit } = whole.forecast(serving).await;
+    let mut forecast = whole.forecast(serving).await;
     // The rules change before slots move.
     if let Some(first) = by_rules(data).filter(|_| after.slots != data.slots) {
         let early = first.forecast(serving).await;
-        must_fit.retain(|id| early.must_fit.contains(id) || !data.groups.contains_key(id));
-        verdicts.extend(early.verdicts.into_iter().filter(|it| !matches!(it, Capacity::Fits(_))));
+        forecast.must_fit.retain(|id| early.must_fit.contains(id) || !data.groups.contains_key(id));
+        let risks = early.verdicts.into_iter().filter(|it| !matches!(it, Capacity::Fits(_)));
+        forecast.verdicts.extend(risks);
     }
+    plan.needs.extend(forecast.evicts().then_some(i32::from(api::Harm::Eviction)));
+    let Forecast { verdicts, memory, must_fit } = forecast;
     if let Some(goal) = plan.change.as_mut().and_then(|change| change.goal.as_mut()) {
         goal.must_fit = must_fit;
     }

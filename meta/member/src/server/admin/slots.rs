@@ -5,15 +5,16 @@ use codis_proto::admin::v1 as api;
 use codis_proto::meta::v1 as pb;
 use codis_state::State;
 use codis_state::placement::Placement;
+use codis_state::placement_rules::groups_of_slots;
 use futures_util::future::{join_all, try_join_all};
 use pb::command::Change;
 use tonic::{Code, Request, Status};
 
 use super::owners::KeyOwners;
-use super::{change, view};
+use super::plain::OneChange as _;
+use super::{change, hidden_keys, view};
 use crate::server::deadline;
 use crate::server::serving::Serving;
-use codis_reconcile::KeySample;
 
 pub(super) async fn list(
     serving: &Serving,
@@ -108,6 +109,7 @@ pub(super) async fn assign(
             ))
         })?;
     }
+    refuse_hidden_keys(serving, request.get_ref()).await?;
     let deadline = deadline::of_change(request.metadata());
     // What it changes besides belongs to the same step of a goal.
     let goal_step = request.get_ref().call.as_ref().and_then(|call| call.goal_step);
@@ -130,44 +132,49 @@ fn may_have_run(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
 }
 
-/// Makes sure that clients will find the keys which are already on the group's master: placement
-/// rules may map them to another group. Returns a note on what was done, if anything, and the rules
-/// that were removed.
+/// Refuses an assignment that would keep clients from keys, unless the operator accepts that.
+async fn refuse_hidden_keys(
+    serving: &Serving,
+    request: &api::AssignSlotsRequest,
+) -> Result<(), Status> {
+    let (call, change) = request.clone().take_apart();
+    if call.is_some_and(|call| call.allows().any(|harm| harm == api::Harm::HiddenKeys)) {
+        return Ok(());
+    }
+    let read = move |state: &State| Some((state.data().clone(), state.after(&change).ok()?));
+    // The state's own refusal follows.
+    let Some((data, after)) = serving.node.read(read).await? else { return Ok(()) };
+    hidden_keys::refuse(serving, &data, &groups_of_slots(&after)).await
+}
+
+/// Takes account of the keys that masters have before they get slots. Returns a note on what was
+/// done, if anything, and the placement rules that were removed.
 async fn keep_in_place(
     serving: &Serving,
     request: &Request<api::AssignSlotsRequest>,
     call: &api::Call,
 ) -> Result<(Option<Problem>, Vec<pb::PlacementRule>), Status> {
-    let deadline = deadline::of_change(request.metadata());
-    let request = request.get_ref();
-    let owners = serving.node.read(|state| KeyOwners::of(state.data())).await?;
-    // Keys that a product has moved by its rules cannot be found without them.
-    let is_new = owners.groups.iter().all(|group| *group == 0)
-        && !owners.has_served
-        && !owners.rules.is_empty()
-        && owners.masters.contains_key(&request.gid);
-    let masters = owners.masters.iter().filter(|(gid, _)| is_new || **gid == request.gid);
-    let asked = masters.map(async |(_, master)| serving.servers.sample(master).await);
-    // Keys on an unreachable server are unknown here, but proxies cannot reach that server either.
-    let samples: Vec<KeySample> =
-        join_all(asked).await.into_iter().filter_map(Result::ok).flatten().collect();
-    if is_new && samples.iter().any(|sample| !sample.keys.is_empty()) {
-        let remove = pb::PlacementEdit { remove: owners.rules.clone(), ..Default::default() };
-        change::make(serving, call, Change::PlacementEdit(remove), deadline).await?;
-        return Ok((Some(problem!(DefaultRulesRemoved {})), owners.rules));
+    let (deadline, gid) = (deadline::of_change(request.metadata()), request.get_ref().gid);
+    let read = |state: &State| (KeyOwners::of(state.data()), state.data().requests_seen.clone());
+    let (owners, seen) = serving.node.read(read).await?;
+    if owners.groups.contains(&gid) || !owners.masters.contains_key(&gid) {
+        return Ok((None, Vec::new()));
     }
-    match owners.misplaced(request, &samples).map_err(Status::internal)? {
-        None => Ok((None, Vec::new())),
-        Some((key, false)) => {
-            let note = problem!(KeysUnreachable { group: request.gid, key: key.escape_ascii() });
-            Ok((Some(note), Vec::new()))
-        }
-        Some((key, true)) => Err(Status::failed_precondition(format!(
-            "group {} has keys that clients would not find, because placement rules map them to \
-             another group; one is \"{}\". Assign the slots to an empty server, and copy the keys \
-             from this one with `codis-admin import`",
-            request.gid,
-            key.escape_ascii()
-        ))),
+    let asked = owners.masters.iter().map(async |(group, master)| {
+        let samples = serving.servers.sample(master).await.unwrap_or_default();
+        samples.iter().any(|sample| !sample.keys.is_empty()).then_some(*group)
+    });
+    let filled = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+    let seen = seen.unwrap_or_default();
+    if filled.len() > 1 && filled.contains(&gid) && !seen.ran_unchecked {
+        let seen = Change::RequestsSeen(pb::RequestsSeen { ran_unchecked: true, ..seen });
+        serving.node.change(None, 0, seen, deadline).await?;
     }
+    // The keys are in the slots of their names, where rules would not find them.
+    if !owners.is_new() || owners.rules.is_empty() || filled.is_empty() {
+        return Ok((None, Vec::new()));
+    }
+    let remove = pb::PlacementEdit { remove: owners.rules.clone(), ..Default::default() };
+    change::make(serving, call, Change::PlacementEdit(remove), deadline).await?;
+    Ok((Some(problem!(DefaultRulesRemoved {})), owners.rules))
 }

@@ -99,7 +99,7 @@ async fn of(
                 [problems::of_state(state), of_losses, strays, of_users, shape.problems].concat();
             found.extend(super::shape::unfinished(data, shape.waits));
             found.extend(super::sentinels::too_few(data, &sentinels));
-            found.extend(libraries.problems(data));
+            found.extend(libraries.problems());
             found.extend(data.imports.iter().filter_map(operations::interrupted));
             found.extend(risks.open);
             let of_pair = status.standby.iter().flat_map(|it| [&it.problems, &it.differences]);

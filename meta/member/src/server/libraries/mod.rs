@@ -1,6 +1,5 @@
-//! Adds the checks of `script_keys` to function libraries that lack them: those from before release
-//! 0.5, and those that were loaded without a proxy. It also renews the checks of 0.5, if scripts
-//! have to be kept away from copies.
+//! Adds checks of keys to function libraries that lack them: those from before release 0.5, and
+//! those that were loaded without a proxy. It also renews the checks of earlier releases.
 //!
 //! The leader reads a master's libraries whenever their numbers in INFO change, or a proxy reports
 //! a function without checks. A proxy writes the checks, because they follow from its command
@@ -24,9 +23,7 @@ use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Job, JobError, Node, Wake};
 use codis_reconcile::{Operations, Polled};
 use codis_service::backoff::Backoff;
-use codis_state::pairing;
-use codis_state::script_keys::{guards_copies, refuses_unchecked_code};
-use codis_state::settings::{self, Setting};
+use codis_state::{VERSION, pairing};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -62,7 +59,8 @@ struct Fingerprint {
     functions: Option<u64>,
     /// How often proxies have reported functions that are not known to lack checks.
     reports: u64,
-    guards_copies: bool,
+    /// All proxies write today's checks.
+    renews: bool,
 }
 
 /// What the leader has found on the master of a group.
@@ -100,8 +98,7 @@ pub(super) struct Libraries {
 fn masters(data: &pb::State) -> BTreeMap<u32, String> {
     let owners: BTreeSet<u32> = data.slots.iter().map(|slot| slot.group).collect();
     let groups = data.groups.values().filter(|group| owners.contains(&group.id));
-    let is_due = settings::text(data, Setting::ScriptKeys) != "off"
-        && pairing::access(data) == pb::Access::ReadWrite;
+    let is_due = pairing::access(data) == pb::Access::ReadWrite;
     let ready = groups.filter(|group| is_due && group.promotion.is_none());
     ready.filter_map(|group| Some((group.id, group.servers.first()?.address.clone()))).collect()
 }
@@ -126,9 +123,8 @@ impl Job for AddChecks {
             let libraries = Arc::clone(&self.0);
             // A task of its own, because a swap that is cancelled may undo a client's change.
             let examined = tokio::spawn(async move {
-                let (mut examined, guards_copies) =
-                    (Examined::default(), fingerprint.guards_copies);
-                match libraries.examine(group, guards_copies, &mut examined.unchecked).await {
+                let (mut examined, renews) = (Examined::default(), fingerprint.renews);
+                match libraries.examine(group, renews, &mut examined.unchecked).await {
                     // The same plain code may be loaded again before a poll has seen the checks.
                     Ok(true) => {}
                     Ok(false) => examined.fingerprint = Some(fingerprint),
@@ -167,21 +163,20 @@ impl Libraries {
 
     /// The libraries that were not the same on all masters when they were last compared, and those
     /// that wait for checks.
-    pub(super) fn problems(&self, data: &pb::State) -> Vec<Problem> {
+    pub(super) fn problems(&self) -> Vec<Problem> {
         let differences = self.differences.lock().clone();
-        differences.into_iter().chain(self.delay(data)).collect()
+        differences.into_iter().chain(self.delay()).collect()
     }
 
     /// Names a group that has not taken the checks which its functions need to run.
-    pub(super) fn delay(&self, data: &pb::State) -> Option<Problem> {
+    pub(super) fn delay(&self) -> Option<Problem> {
         let examined = self.examined.lock();
         let mut delayed = examined.iter().filter(|(_, it)| {
             it.unchecked.iter().flatten().any(|(_, lack)| *lack == Lack::Passing)
         });
         let (group, reason) =
             delayed.find_map(|(group, it)| Some((group, it.failure.as_ref()?)))?;
-        refuses_unchecked_code(data)
-            .then(|| problem!(FunctionsAwaitChecks { group, reason: Reason::quote(reason) }))
+        Some(problem!(FunctionsAwaitChecks { group, reason: Reason::quote(reason) }))
     }
 
     /// Whether a proxy's report is of a function that has got its checks since, or is about to.
@@ -190,10 +185,10 @@ impl Libraries {
     }
 
     /// Whether it reports a function without checks that the leader has not found so. One that only
-    /// waits for them needs no rule, but an operator must hear that it has run unchecked.
+    /// waits for them needs no rule.
     fn seems_outdated(&self, report: &CrossSlot) -> bool {
         let name = report.script.to_ascii_lowercase();
-        let is_harmless = |lack: &Lack| *lack == Lack::Passing && report.strayed == 0;
+        let is_harmless = |lack: &Lack| *lack == Lack::Passing;
         let has_checks = |group: &Examined| {
             group.unchecked.as_ref().is_some_and(|all| all.get(&name).is_none_or(is_harmless))
         };
@@ -202,25 +197,20 @@ impl Libraries {
 
     /// The groups whose libraries may have changed. Forgets those that have none.
     async fn due(&self) -> BTreeMap<u32, Fingerprint> {
-        let read = self.node.read_stale(|it| (masters(it.data()), guards_copies(it.data())));
-        let (masters, guards_copies) = read.await.unwrap_or_default();
+        let read = self.node.read_stale(|it| (masters(it.data()), it.data().version == VERSION));
+        let (masters, renews) = read.await.unwrap_or_default();
         let poll = self.servers.polled();
         let polled = |(group, address): (u32, String)| Some((group, poll.get(&address)?));
         let mut masters: BTreeMap<_, _> = masters.into_iter().filter_map(polled).collect();
         masters.retain(|_, master| master.last.info.memory.libraries > Some(0));
         let mut reports = if masters.is_empty() { Vec::new() } else { self.links.cross_slots() };
         reports.retain(|report| self.seems_outdated(report));
-        let reports = reports.iter().map(|report| report.strayed + report.refused).sum();
+        let reports = reports.iter().map(|report| report.refused).sum();
         let fingerprint = |(group, master): (&u32, &&Polled)| {
             let (run_id, memory) = (master.last.stored_run_id(), &master.last.info.memory);
             let (libraries, functions) = (memory.libraries, memory.functions);
-            let fingerprint = Fingerprint {
-                run_id: run_id.to_owned(),
-                libraries,
-                functions,
-                reports,
-                guards_copies,
-            };
+            let fingerprint =
+                Fingerprint { run_id: run_id.to_owned(), libraries, functions, reports, renews };
             master.error.is_none().then_some((*group, fingerprint))
         };
         let mut due: BTreeMap<_, _> = masters.iter().filter_map(fingerprint).collect();
@@ -238,14 +228,14 @@ impl Libraries {
     async fn examine(
         &self,
         group: u32,
-        guards_copies: bool,
+        renews: bool,
         unchecked: &mut Option<BTreeMap<String, Lack>>,
     ) -> Result<bool, LibraryError> {
         let view = self.product.view(true).await?;
         let connect = || ServerConnection::master(&*self.product, &view, group);
         let mut plain = swap::list(&mut connect().await?, "*").await?;
         plain.retain(|Library { code, .. }| {
-            original(code) == code || guards_copies && !library::guards_copies(code)
+            original(code) == code || renews && !library::has_current_checks(code)
         });
         let (mut left, mut result, mut is_changed) = (BTreeMap::new(), Ok(()), false);
         for library in plain {

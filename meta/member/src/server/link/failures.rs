@@ -21,7 +21,6 @@ impl Failures {
             let mut new = kind.clone();
             if let Some(old) = before.iter().find(|old| is_same_kind(old, kind)) {
                 new.refused = kind.refused.saturating_sub(old.refused);
-                new.strayed = kind.strayed.saturating_sub(old.strayed);
             }
             match self.0.iter_mut().find(|known| is_same_kind(known, kind)) {
                 Some(known) => merge(known, &new),

@@ -241,7 +241,7 @@ pub(crate) fn has_sync_file(record: &pb::Server, seen: &Observation, master: &Ob
 }
 
 /// Whether a server can evict keys that have no time to live, such as the tick.
-pub(super) fn may_evict(seen: &Observation) -> bool {
+pub(crate) fn may_evict(seen: &Observation) -> bool {
     seen.info.memory.policy.as_ref().is_some_and(|policy| policy.starts_with("allkeys"))
 }
 

@@ -5,11 +5,14 @@ use std::time::Duration;
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 
-use crate::failover::decide::lineage::{explains_lost_tick, lead};
+use crate::failover::decide::lineage::{explains_lost_tick, lead, may_evict};
 use crate::failover::decide::loss::exceeds_limit;
 use crate::failover::group::Group;
 use crate::server::Observation;
 use crate::server::recency::Recency;
+
+/// The longest of the default save points of Redis, in seconds and so in ticks.
+const SAVE_INTERVAL_MAX_S: u64 = 3600;
 
 /// Data that only a replaced master has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,9 +25,8 @@ pub(crate) enum Extra {
     Unknown,
     /// It was restarted from a snapshot that its successor has overtaken.
     Older { keys: u64 },
-    /// The same, but an operator has probably put that snapshot there. It is older than the last
-    /// one that the server wrote, or has a tenth more keys than its successor. Keys that have moved
-    /// to other groups do not count.
+    /// The same, but a crash does not explain that snapshot, so an operator has probably put it
+    /// there. Or it has a tenth more keys than its successor, besides those that have moved.
     Restored { keys: u64, successor: u64 },
     /// It was restarted with data that does not come from its group, as far as can be told.
     Foreign { keys: u64 },
@@ -88,8 +90,13 @@ pub(super) fn extra(
     snapshot: Snapshot,
 ) -> Option<Extra> {
     let (keys, successor) = (seen.keys_of_clients(), master.keys_of_clients());
+    // Without a known snapshot, its own one is at most as old as Redis's default save points allow.
+    let oldest_own = match snapshot.saved_tick {
+        0 => deposed.tick.saturating_sub(SAVE_INTERVAL_MAX_S),
+        tick => tick,
+    };
     let is_restored = keys.saturating_sub(snapshot.moved_keys) > successor + successor / 10
-        || (1..snapshot.saved_tick).contains(&seen.tick);
+        || (1..oldest_own).contains(&seen.tick);
     match lead(seen, master) {
         Some(bytes) if bytes > 0 => Some(Extra::Writes(bytes)),
         // The process that was the master has nothing but the common history.
@@ -99,6 +106,9 @@ pub(super) fn extra(
         _ if is_restored => Some(Extra::Restored { keys, successor }),
         None if seen.has_lost_tick() && explains_lost_tick(seen) => Some(Extra::Unknown),
         None if seen.has_lost_tick() => Some(Extra::Foreign { keys }),
+        // It has just what its successor has begun with.
+        Some(0) => Some(Extra::Older { keys }),
+        _ if !seen.may_persist() && !may_evict(seen) => Some(Extra::Restored { keys, successor }),
         _ => Some(Extra::Older { keys }),
     }
 }
@@ -220,6 +230,24 @@ mod tests {
                 seen(tick, &format!("master_replid:old master_repl_offset:{offset} db0:keys=9"));
             let found = unreplicated(&group, &other, &successor, &deposed);
             assert_eq!(found.is_some(), is_kept, "{offset} {tick} {deposed:?}");
+        }
+    }
+
+    #[test]
+    fn an_older_snapshot_is_overwritten_only_if_a_crash_explains_it() {
+        let successor = seen(9000, "db0:keys=10");
+        let deposed = pb::Deposed { tick: 8000, ..pb::Deposed::default() };
+        for (tick, fields, is_kept) in [
+            (7900, "", false),
+            (4000, "", true),
+            (7900, "aof_enabled:0 save:", true),
+            (7900, "aof_enabled:1 save:", false),
+            (7900, "aof_enabled:0 save: maxmemory_policy:allkeys-lru", false),
+        ] {
+            let old = seen(tick, &format!("db0:keys=10 {fields}"));
+            let found =
+                extra(&old, &successor, &deposed, Snapshot { saved_tick: 0, moved_keys: 0 });
+            assert_eq!(found.map(|it| it.is_kept(false)), Some(is_kept), "{tick} {fields}");
         }
     }
 

@@ -208,6 +208,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
         let (lost_track, has_new_functions) = (&mut self.lost_track, &mut self.has_new_functions);
         let tell = |command: &Command<'_>, touched: Touched<'_>| match touched {
             Touched::Everything => *lost_track = true,
+            _ if indexes::creates_rule(command) => *lost_track = true,
             _ if indexes::creates_one(command) && !destinations.whole_databases().is_empty() => {
                 *lost_track = true;
             }

@@ -188,7 +188,7 @@ impl Engine {
         let may_change = target.flags.intersects(Flags::CHECKED_USER | Flags::AS_USER);
         let is_after_confined = runs_script(id) && target.login() == Login::Confined;
         let may_be_confined = own.contains(&Claim::UNKNOWN)
-            && core.refuses_unchecked_code()
+            && core.confines_unchecked_code()
             && (id == ids::EXEC || core.is_whole(target.database));
         let is_apart = id == ids::EXEC
             && (target.watches() || slots.only().is_none() || may_change)

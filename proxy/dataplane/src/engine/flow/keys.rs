@@ -52,6 +52,10 @@ impl Engine {
             return flow;
         }
         if let Some(slot) = slots.only() {
+            if keys.len() > 1 && self.core.notes_joined_keys() && !is_served_apart(call, keys) {
+                let database = self.core.sessions[session].database;
+                self.core.find_joined_keys(session, (id, call.request, database), keys);
+            }
             return self.core.forward(call, slot);
         }
         match self.core.routes.locate(slots) {

@@ -285,12 +285,13 @@ fn wait_fails_for_a_write_that_a_restarted_master_may_have_lost() {
     assert!(rig.replies().contains("may be lost"));
 }
 
-/// The next topology, with checks of scripts and perhaps with copies on group 1.
-fn checked(rig: &mut Rig, master: &str, has_copies: bool) -> Vec<u64> {
+/// The next topology, in which group 1 may have lost a slot.
+fn checked(rig: &mut Rig, master: &str, has_other_slots: bool) -> Vec<u64> {
     rig.epoch += 1;
     let mut topology = Topology::clone(&replicated(rig.epoch, master));
-    topology.rules.script_keys = crate::topology::ScriptKeys::Report;
-    topology.copies.extend(has_copies.then(|| (1, b"[]".to_vec())));
+    if has_other_slots {
+        topology.slots[0].state = SlotState::Offline;
+    }
     rig.to(rig.epoch * 1_000);
     rig.engine.on_topology(&Arc::new(topology));
     rig.to(rig.epoch * 1_000 + 1);
@@ -299,28 +300,15 @@ fn checked(rig: &mut Rig, master: &str, has_copies: bool) -> Vec<u64> {
 
 #[test]
 fn a_held_script_is_sent_again_only_with_the_checks_that_it_would_get_now() {
-    for has_new_copies in [false, true] {
+    for has_other_slots in [false, true] {
         let (mut rig, _) = Rig::with_replica();
         checked(&mut rig, "a:1", false);
         rig.send_all(&["EVAL return(1) 1 a", "SET a 1"]);
         rig.kill_master();
-        checked(&mut rig, "b:1", has_new_copies);
+        checked(&mut rig, "b:1", has_other_slots);
         let sent = rig.words_to(rig.backend("b:1", 0));
-        assert_eq!(sent, ["EVAL return(1) 1 a", "SET a 1"][usize::from(has_new_copies)..]);
+        assert_eq!(sent, ["EVAL return(1) 1 a", "SET a 1"][usize::from(has_other_slots)..]);
         let replies = rig.replies();
-        assert_eq!(replies.starts_with("-ERR") && !replies.contains("may have"), has_new_copies);
-    }
-}
-
-#[test]
-fn a_topology_with_new_copies_settles_only_after_the_scripts_that_do_not_know_them() {
-    for (request, waits) in [("EVAL return(1) 1 a", true), ("SET a 1", false)] {
-        let (mut rig, master) = Rig::with_replica();
-        checked(&mut rig, "a:1", false);
-        rig.send_all(&[request]);
-        rig.sent(master);
-        assert_eq!(checked(&mut rig, "a:1", true).is_empty(), waits, "{request}");
-        rig.engine.on_backend_bytes(master, b":1\r\n");
-        assert_eq!(rig.settled() == [rig.epoch], waits, "{request}");
+        assert_eq!(replies.starts_with("-ERR") && !replies.contains("may have"), has_other_slots);
     }
 }

@@ -24,7 +24,6 @@ impl Pair {
             slots: slots.collect(),
             placement: Arc::default(),
             has_plain_fences: false,
-            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         }));

@@ -174,13 +174,14 @@ fn a_write_that_waits_for_a_connection_is_not_sent_to_a_name_that_has_left_its_g
 
 #[test]
 fn a_script_that_waited_for_a_connection_does_not_pass_a_fence_with_older_checks() {
-    let checked = |epoch, has_copies: bool| {
+    let checked = |epoch, has_other_slots: bool| {
         let mut topology = Topology::clone(&one_group(epoch, "a:1", &[]));
-        topology.rules.script_keys = crate::topology::ScriptKeys::Report;
-        topology.copies.extend(has_copies.then(|| (1, b"[]".to_vec())));
+        if has_other_slots {
+            topology.slots[0].state = SlotState::Offline;
+        }
         Arc::new(topology)
     };
-    for has_copies in [false, true] {
+    for has_other_slots in [false, true] {
         let mut rig = Rig::new(following());
         rig.engine.on_topology(&checked(2, false));
         rig.serve();
@@ -193,13 +194,13 @@ fn a_script_that_waited_for_a_connection_does_not_pass_a_fence_with_older_checks
         };
         let effects = rig.engine.take_effects(Vec::new());
         let backend = effects.into_iter().find_map(connects).expect("it connects");
-        rig.engine.on_topology(&checked(3, has_copies));
+        rig.engine.on_topology(&checked(3, has_other_slots));
         rig.engine.on_backend_open(backend);
         let greeting = format!("+OK\r\n+OK\r\n+OK\r\n*0\r\n{}+OK\r\n", fence(3, "", 0));
         rig.engine.on_backend_bytes(backend, greeting.as_bytes());
-        assert_eq!(rig.is_ready(backend), !has_copies);
+        assert_eq!(rig.is_ready(backend), !has_other_slots);
         rig.serve();
-        assert_eq!(rig.replies().contains("-ERR"), has_copies);
+        assert_eq!(rig.replies().contains("-ERR"), has_other_slots);
     }
 }
 

@@ -109,12 +109,12 @@ fn a_move_to_another_slot_of_the_same_server_is_remembered() {
 }
 
 #[test]
-fn sort_runs_unchanged_only_if_a_rule_has_its_weights_with_the_sorted_key() {
+fn sort_runs_unchanged_only_if_a_hash_tag_has_its_weights_with_the_sorted_key() {
     let mut rig = placed(&[(None, "shop:*")]);
-    // The key is in the slot of the rule's tag, and the last weights in that of their hash tag.
-    rig.runs(&["SORT shop:ids BY shop:w_*", "SORT shop:ids BY w:{shop:ids}:*"]);
+    // An element with braces would take its weight out of the rule's slot.
+    rig.runs(&["SORT shop:ids BY w:{k}:*", "SORT shop:ids BY shop:w_*"]);
     let b = rig.backend("b:1", 0);
-    assert_eq!(rig.lines(b), ["SORT shop:ids BY shop:w_*"]);
+    assert_eq!(rig.lines(b), ["SORT shop:ids BY w:{k}:*"]);
     rig.says(b, "*0\r\n");
     rig.turn();
     assert_eq!(rig.lines(b), ["SORT shop:ids LIMIT 0 10001 BY nosort"]);
@@ -131,12 +131,12 @@ fn sort_reads_its_elements_first_if_a_rule_takes_some_weights_out_of_the_databas
 #[test]
 fn sort_in_a_transaction_is_checked_for_the_database_that_is_selected_there() {
     let mut rig = placed(&[(Some(1), "")]);
-    rig.runs(&["MULTI", "SELECT 1", "SORT ids BY w_*", "SELECT 0", "SORT ids BY w_*", "EXEC"]);
+    rig.runs(&["MULTI", "SELECT 1", "SORT a BY w_{k}*", "SELECT 0", "SORT a BY w_{k}*", "EXEC"]);
     let refused = rig.replies();
     assert!(refused.contains("+QUEUED\r\n-CROSSSLOT "), "{refused}");
-    rig.runs(&["MULTI", "SELECT 1", "SORT ids BY w_*", "EXEC"]);
+    rig.runs(&["MULTI", "SELECT 1", "SORT a BY w_{k}*", "EXEC"]);
     let b = rig.backend("b:1", 0);
-    assert!(rig.lines(b).contains(&"SORT ids BY w_*".into()), "one server has the database");
+    assert!(rig.lines(b).contains(&"SORT a BY w_{k}*".into()), "the rule has the slot of that tag");
 }
 
 #[test]

@@ -134,6 +134,7 @@ fn a_read_goes_to_another_server_only_if_that_has_all_of_its_keys() {
 #[test]
 fn a_script_that_a_replica_cannot_run_is_loaded_on_the_master_first() {
     let (mut rig, master, replica) = with_replica(false);
+    rig.to(rig.engine.core.now_us + 1);
     rig.engine.on_client_bytes(rig.session, &request("EVAL x 1 k"));
     rig.answer();
     rig.replies();

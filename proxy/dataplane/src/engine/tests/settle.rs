@@ -22,7 +22,6 @@ pub(super) fn groups(epoch: u64, masters: &[&str], slots: &[(&str, SlotState)]) 
         slots: vec![first; SLOT_COUNT],
         placement: Arc::default(),
         has_plain_fences: false,
-        copies: Default::default(),
         users: Default::default(),
         rules: Default::default(),
     };
@@ -343,8 +342,7 @@ fn a_handover_waits_for_a_script_after_watch_whatever_keys_it_declares() {
 fn a_script_without_keys_waits_for_a_handover_of_the_server_of_its_transaction() {
     let mut rig = Rig::new(settings());
     let change = |rig: &mut Rig, epoch, state| {
-        let mut topology = groups(epoch, &["a:1", "b:1"], &[("k", ON_B), ("l", state)]);
-        topology.rules.script_keys = crate::topology::ScriptKeys::Refuse;
+        let topology = groups(epoch, &["a:1", "b:1"], &[("k", ON_B), ("l", state)]);
         rig.engine.on_topology(&Arc::new(topology));
         rig.settled();
     };

@@ -142,7 +142,7 @@ fn a_sort_of_too_many_elements_or_bytes_is_refused_with_a_rule_and_remembered() 
         assert!(
             refused.starts_with("-CROSSSLOT ") && refused.contains("\"my:ids\" and \"my:w_*\"")
         );
-        assert!(refused.contains("placement add --keys 'my:*' --tag 'my'"), "{refused}");
+        assert!(refused.contains("placement add --db 0 --whole"), "{refused}");
         assert_eq!(remembered(&rig), ["sort my:ids my:w_* 1"]);
         assert_eq!(rig.lines(a), NOTHING);
     }

@@ -32,9 +32,25 @@ pub(in crate::server) struct Forecast {
     pub(in crate::server) must_fit: Vec<u32>,
 }
 
+impl Capacity {
+    /// The group that is foreseen to evict keys, if that is the verdict.
+    fn evicting_group(&self) -> Option<u32> {
+        let Self::Warning(problem) = self else { return None };
+        let evicts =
+            Code::RoomByEviction.is_of(problem) || Code::RoomByEvictionOfExpiring.is_of(problem);
+        problem.subject.as_ref().filter(|_| evicts).map(|subject| subject.gid)
+    }
+}
+
 impl Forecast {
+    /// Whether the change needs consent to evictions.
+    pub(in crate::server) fn evicts(&self) -> bool {
+        self.verdicts.iter().any(|verdict| verdict.evicting_group().is_some())
+    }
+
     /// Completes the reply to a check.
     pub(in crate::server) fn added_to(self, mut checked: api::MovesChecked) -> api::MovesChecked {
+        checked.needs.extend(self.evicts().then_some(i32::from(api::Harm::Eviction)));
         for verdict in self.verdicts {
             match verdict {
                 Capacity::Warning(problem) => checked.note(problem),
@@ -98,19 +114,14 @@ impl Moves {
         needed.zip(room_of(memory)).is_some_and(|(needed, room)| needed <= room)
     }
 
-    /// The groups for which no verdict foresees an eviction. A full cache evicts keys anyway.
-    /// Others than the targets count too, because an amended plan may send them slots.
+    /// The groups for which no verdict foresees an eviction. Others than the targets count too,
+    /// because an amended plan may send them slots. Consent to any eviction covers full caches.
     pub(super) fn must_fit(&self, answers: &Answers, verdicts: &[Capacity]) -> Vec<u32> {
+        let evicting = Vec::from_iter(verdicts.iter().filter_map(Capacity::evicting_group));
+        let is_full = |it: Memory| it.can_evict() && it.without_eviction().room_bytes() == Some(0);
         let is_foreseen = |group: u32| {
-            let warns = |verdict: &Capacity| {
-                let Capacity::Warning(problem) = verdict else { return false };
-                (Code::RoomByEviction.is_of(problem)
-                    || Code::RoomByEvictionOfExpiring.is_of(problem))
-                    && problem.subject.iter().any(|subject| subject.gid == group)
-            };
-            let is_full =
-                |it: Memory| it.can_evict() && it.without_eviction().room_bytes() == Some(0);
-            verdicts.iter().any(warns) || self.of_master(answers, group).is_ok_and(is_full)
+            evicting.contains(&group)
+                || !evicting.is_empty() && self.of_master(answers, group).is_ok_and(is_full)
         };
         self.holders.keys().copied().filter(|id| !is_foreseen(*id)).collect()
     }

@@ -65,7 +65,7 @@ pub(in crate::server) struct Answers {
 }
 
 /// The rules after all changes that are queued.
-fn last_rules(data: &pb::State) -> &[pb::PlacementRule] {
+pub(super) fn last_rules(data: &pb::State) -> &[pb::PlacementRule] {
     data.placement.as_ref().map_or(&[], |it| it.change.as_ref().map_or(&it.rules, |it| &it.rules))
 }
 
@@ -196,12 +196,12 @@ impl Moves {
         None
     }
 
-    /// The groups that must not evict keys. Nothing is measured if each could take all data of its
+    /// Like [`Self::forecast`], but nothing is measured if each target could take all data of its
     /// sources.
     ///
     /// # Errors
     /// The keys cannot fit, or a target lacks their type.
-    pub(super) async fn check(&self, serving: &Serving) -> Result<Vec<u32>, Box<Problem>> {
+    pub(super) async fn check(&self, serving: &Serving) -> Result<Forecast, Box<Problem>> {
         let poll = serving.servers.polled();
         let facts = |address: &str| poll.get(address).map(|it| &it.last);
         if let Some(problem) = self.lacking_type(serving, facts).await {
@@ -209,15 +209,14 @@ impl Moves {
         }
         let answers = self.memories(serving).await;
         if self.cannot_fail(&answers) {
-            return Ok(self.must_fit(&answers, &[]));
+            return Ok(Forecast { must_fit: self.must_fit(&answers, &[]), ..Forecast::default() });
         }
-        let Forecast { verdicts, must_fit, .. } =
-            self.judge(&self.with_weights(serving, answers).await);
-        let refusal = verdicts.into_iter().find_map(|verdict| match verdict {
-            Capacity::NoRoom(problem) => Some(problem),
+        let forecast = self.judge(&self.with_weights(serving, answers).await);
+        let refusal = forecast.verdicts.iter().find_map(|verdict| match verdict {
+            Capacity::NoRoom(problem) => Some(problem.clone()),
             Capacity::Fits(_) | Capacity::Warning(_) => None,
         });
-        refusal.map_or(Ok(must_fit), |problem| Err(problem.into()))
+        refusal.map_or(Ok(forecast), |problem| Err(problem.into()))
     }
 
     /// Masters and new servers are asked now. For the others, the last poll is enough.

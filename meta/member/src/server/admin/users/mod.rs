@@ -91,14 +91,9 @@ pub(super) fn problems(data: &pb::State, proxies: &api::Proxies) -> Vec<Problem>
     locked.into_iter().chain(twice).collect()
 }
 
-/// Whom a state that was just restored lets in. Revocations since its backup are lost.
+/// Says that `session_auth` lets clients in, if a state that was just restored leaves that to it.
 pub(super) fn admitted_by_restore(data: &pb::State) -> Option<Problem> {
-    let own = data.users.iter().filter(|(_, user)| user.enabled).map(|(name, user)| {
-        if user.no_password { format!("{name} (nopass)") } else { name.clone() }
-    });
-    let default = (!data.users.contains_key(DEFAULT)).then(|| format!("{DEFAULT} (session_auth)"));
-    let users = Vec::from_iter(default.into_iter().chain(own)).join(", ");
-    (!users.is_empty()).then(|| problem!(BackupAdmitsUsers { users }))
+    (!data.users.contains_key(DEFAULT)).then(|| problem!(BackupAdmitsUsers {}))
 }
 
 /// Stores a change, and waits until every proxy that may serve clients has it. A proxy that is

@@ -33,6 +33,7 @@ macro_rules! scripts {
 /// The name and content of each script, in the order in which they run.
 const SCRIPTS: &[(&str, &str)] = &scripts! {
     "live.js" "api.js" "dom.js" "words.js" "format.js" "dialogs.js" "tables.js" "polled.js"
+    "consent.js"
     "charts.js" "lookup.js" "memory.js" "slots.js" "groups.js" "spares.js" "shape.js" "problems.js"
     "overview.js" "placement.js" "keys.js" "proxies.js" "members.js" "timeline.js" "backups.js"
     "settings.js" "users.js" "history.js" "main.js"

@@ -225,8 +225,9 @@ impl<'a> Planner<'a> {
                     self.step(phrase!(StepAddReplica { server, group }));
                 }
                 let libraries = facts.and_then(|seen| seen.info.memory.libraries);
-                if libraries > Some(0) && *from == 0 && !is_master && !self.kept.contains(server) {
-                    self.plan.note(problem!(ServerLosesFunctions { server }));
+                let is_settled = self.kept.contains(server) || self.wanted.wipe.contains(*server);
+                if libraries > Some(0) && *from == 0 && !is_master && !is_settled {
+                    self.plan.obstacles.push(problem!(ServerLosesFunctions { server }));
                 }
                 if *server == self.goal.keeper {
                     self.step(phrase!(StepKeepKeys {

@@ -281,8 +281,8 @@ fn a_plan_names_dead_servers_foreign_marks_and_functions_that_are_lost() {
         product.looks.insert(address.into(), facts);
     }
     let plan = product.planned(Mode::Scale, &["a:1", "b:1"]).expect("a plan");
-    assert_eq!(codes(&plan.obstacles), ["ServerMarked"]);
-    assert_eq!(codes(&plan.problems), ["ServerLosesFunctions", "PlanHasSilentServer"]);
+    assert_eq!(codes(&plan.obstacles), ["ServerMarked", "ServerLosesFunctions"]);
+    assert_eq!(codes(&plan.problems), ["PlanHasSilentServer"]);
 }
 
 #[test]

@@ -3,8 +3,9 @@
 //! Such a request works while one server has all its keys, and is refused when several servers have
 //! them. Operators need to know about both: which placement rule would help (`codis-admin placement
 //! suggest`), and which requests would be refused if slots moved. So a shard remembers these
-//! requests by kind. Those that fail have their own room, so that those that work never
-//! displace them.
+//! requests by kind. It also remembers those whose keys only a rule keeps together, for the plan
+//! that removes the rule. Each of the three classes has its own room, so that none displaces
+//! another.
 
 use crate::command::{self, CommandId, ids};
 use crate::engine::core::servers::scripts::ScriptCall;
@@ -13,11 +14,11 @@ use crate::ids::SessionId;
 use crate::lua::stray::{Reach, Stray};
 use crate::resp::Request;
 use ahash::AHashSet;
-use codis_conventions::slots::hash_tag;
+use codis_conventions::slots::{hash_tag, slot};
 use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 use codis_state::placement::{self, Placement, fails, is_same_kind, pattern_of_kind, stem};
 
-/// How many kinds that work are remembered, and as many that fail...
+/// How many kinds of each class are remembered...
 const KINDS_MAX: usize = 32;
 
 /// ...and how many of one command that work with the same prefix, or fail for the same client. A
@@ -36,12 +37,34 @@ const KEY_BYTES_MAX: usize = 256;
 const KNOWN_PER_SECOND_MAX: u32 = 1000;
 const BACKOFF_US: u64 = 1000;
 
+/// The same limit for requests that a rule has cured. They are part of many ordinary loads.
+const JOINED_PER_SECOND_MAX: u32 = 100;
+const JOINED_BACKOFF_US: u64 = 10_000;
+
+/// How often successful requests are checked.
+#[derive(Debug, Default)]
+struct Pace {
+    backoff_until_us: u64,
+    second: u32,
+    count: u32,
+}
+
+impl Pace {
+    fn count(&mut self, now_us: u64, per_second_max: u32, backoff_us: u64) {
+        let second = (now_us / 1_000_000) as u32;
+        self.count =
+            if std::mem::replace(&mut self.second, second) == second { self.count + 1 } else { 1 };
+        if self.count >= per_second_max {
+            self.backoff_until_us = now_us + backoff_us;
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct CrossSlots {
     kinds: Vec<CrossSlot>,
-    backoff_until_us: u64,
-    /// A second, and how many successful requests of known kinds it has had.
-    known: (u32, u32),
+    known: Pace,
+    joined: Pace,
     /// A second, and the databases and scripts without checks that were recorded in it.
     unchecked: (u32, AHashSet<(u16, Vec<u8>)>),
 }
@@ -77,9 +100,12 @@ impl CrossSlots {
         // A failure that has happened once may be one of many whose keys have nothing in common.
         let worth = |(_, kind): &(usize, &CrossSlot)| {
             let is_open = fails(kind) && !placement::is_cured(placement, kind);
-            (is_open, kind.refused + kind.strayed > 1, kind.unix_ms)
+            (is_open, kind.refused > 1, kind.unix_ms)
         };
-        let all = || self.kinds.iter().enumerate().filter(|(_, kind)| fails(kind) == fails(&new));
+        let class = |kind: &CrossSlot| (!fails(kind)).then(|| placement::is_cured(placement, kind));
+        let own = class(&new);
+        let all = Vec::from_iter(self.kinds.iter().enumerate().filter(|(_, it)| class(it) == own));
+        let all = || all.iter().copied();
         let alike = || all().filter(|(_, kind)| is_like(kind, &new) && is_alike(kind));
         let oldest = match (alike().count() >= ALIKE_MAX, all().count() >= KINDS_MAX) {
             (true, _) => alike().min_by_key(worth),
@@ -98,7 +124,41 @@ impl Core {
     /// Whether successful requests are checked now.
     #[inline]
     pub(crate) fn notes_cross_slots(&self) -> bool {
-        self.now_us >= self.cross_slots.backoff_until_us
+        self.now_us >= self.cross_slots.known.backoff_until_us
+    }
+
+    /// The same for those that have all their keys in one slot.
+    #[inline]
+    pub(crate) fn notes_joined_keys(&self) -> bool {
+        self.routes.has_rules() && self.now_us >= self.cross_slots.joined.backoff_until_us
+    }
+
+    /// Records a successful request in one slot, if only placement rules make it that.
+    pub(crate) fn find_joined_keys(
+        &mut self,
+        session: SessionId,
+        (id, request, database): (CommandId, &Request<'_>, u16),
+        keys: &[u32],
+    ) {
+        let mut names = keys.iter().map(|key| request.arg(*key as usize));
+        let placement = &self.routes.topology.placement;
+        if names.clone().any(|name| placement.slot(database.into(), name).is_some())
+            && let Some(first) = names.next()
+            && let Some(other) = names.find(|name| slot(name) != slot(first))
+        {
+            self.note_cross_slot(session, (id, database), [Some(first), Some(other)], false);
+        }
+    }
+
+    /// Records a script that may use other keys than it declares, if a rule places its first one.
+    pub(crate) fn note_joined_script(
+        &mut self,
+        call: ScriptCall<'_>,
+        key: &[u8],
+        doubt: ScriptDoubt,
+    ) {
+        let kind = self.kind_of(Some(call.session), (call.id, call.database), [Some(key), None]);
+        self.note_success(CrossSlot { doubt: doubt.into(), ..kind });
     }
 
     /// Records a successful request if it has keys of several slots.
@@ -122,7 +182,12 @@ impl Core {
         };
         let own = slot(first);
         let others = keys.iter().filter(|key| slot(key) != own);
-        let Some(other) = others.min_by_key(similarity) else { return };
+        let Some(other) = others.min_by_key(similarity) else {
+            if self.notes_joined_keys() {
+                self.find_joined_keys(session, (id, request, database), keys);
+            }
+            return;
+        };
         let keys = [first, other].map(|key| Some(request.arg(*key as usize)));
         self.note_cross_slot(session, (id, database), keys, false);
     }
@@ -145,18 +210,24 @@ impl Core {
         is_refused: bool,
     ) {
         let kind = self.kind_of(Some(session), (id, database), keys);
-        let is_known = self.add_kind(CrossSlot { refused: is_refused.into(), ..kind });
-        if is_known && !is_refused {
-            let (now, (second, count)) = (self.now_s(), self.cross_slots.known);
-            self.cross_slots.known = (now, if second == now { count + 1 } else { 1 });
-            if self.cross_slots.known.1 >= KNOWN_PER_SECOND_MAX {
-                self.cross_slots.backoff_until_us = self.now_us + BACKOFF_US;
-            }
+        match is_refused {
+            true => _ = self.add_kind(CrossSlot { refused: 1, ..kind }),
+            false => self.note_success(kind),
         }
     }
 
-    /// Records that a script has used a key of another server, or was refused for it. Returns what
-    /// helps.
+    fn note_success(&mut self, kind: CrossSlot) {
+        let is_joined = placement::is_cured(&self.routes.topology.placement, &kind);
+        let (is_known, all) = (self.add_kind(kind), &mut self.cross_slots);
+        if is_joined {
+            all.joined.count(self.now_us, JOINED_PER_SECOND_MAX, JOINED_BACKOFF_US);
+        } else if is_known {
+            all.known.count(self.now_us, KNOWN_PER_SECOND_MAX, BACKOFF_US);
+        }
+    }
+
+    /// Records that a script was refused for a key of another server, or would be with a second
+    /// group. Returns what helps.
     pub(crate) fn note_stray(
         &mut self,
         entry: &InFlight,
@@ -164,16 +235,14 @@ impl Core {
         is_refused: bool,
     ) -> String {
         let placement = &self.routes.topology.placement;
-        // Its server has the key as long as there is one group.
-        let (refused, strayed) =
-            (is_refused.into(), (!is_refused && !self.routes.has_one_owner).into());
+        let refused = is_refused.into();
         // A script in a whole database finds its keys, so this one has come from another database.
         let is_curable = stray.reach != Reach::Everything && !self.is_whole(stray.database);
         if is_curable && stray.name.starts_with(b"ft.") {
             // The name is that of a search, whose index may have to stay in this database.
             let kind = self.kind_of(entry.session(), (ids::EVAL, stray.database), [None, None]);
             let command = stray.name.escape_ascii().to_string();
-            self.add_kind(CrossSlot { command, refused, strayed, ..kind });
+            self.add_kind(CrossSlot { command, refused, ..kind });
             return command::advice_for_modules(stray.database);
         }
         // A rule with a pattern would hide the fault, but leave out keys with hash tags. No such
@@ -188,13 +257,10 @@ impl Core {
         let mut kind = self.kind_of(entry.session(), (entry.counted(), stray.database), keys);
         if !is_curable {
             kind.command = ids::EVAL.command().name.to_owned();
-        } else if stray.reach == Reach::Tagged {
+        } else if stray.reach == Reach::List {
             kind.set_doubt(ScriptDoubt::ListsUntagged);
         }
-        // Such a list is never refused, so no plan needs to name it.
-        if stray.reach != Reach::Tagged || strayed > 0 {
-            self.add_kind(CrossSlot { refused, strayed, ..kind });
-        }
+        self.add_kind(CrossSlot { refused, ..kind });
         advice
     }
 
@@ -210,8 +276,7 @@ impl Core {
         let ScriptCall { session, id, database, .. } = call;
         // Another server would lack a script that no proxy can load.
         let is_cured = self.is_whole(database) && doubt != ScriptDoubt::UnknownText;
-        // Unless it is confined, it may select another database. Plans of moves say so.
-        if is_cured && self.refuses_unchecked_code() {
+        if is_cured {
             return;
         }
         let name = call.name();
@@ -223,14 +288,17 @@ impl Core {
         if is_refused || noted.len() < KINDS_MAX && noted.insert((database, script.to_vec())) {
             let kind = self.kind_of(Some(session), (id, database), [None, None]);
             let (script, doubt) = (script.escape_ascii().to_string(), doubt.into());
-            let may_stray = !is_refused && !is_cured && !self.routes.has_one_owner;
-            let (refused, strayed) = (is_refused.into(), may_stray.into());
-            self.add_kind(CrossSlot { refused, strayed, doubt, script, ..kind });
+            self.add_kind(CrossSlot { refused: is_refused.into(), doubt, script, ..kind });
         }
     }
 
     fn add_kind(&mut self, mut kind: CrossSlot) -> bool {
         let placement = &self.routes.topology.placement;
+        // A rule for the prefix of a pattern would leave out the keys with hash tags.
+        if kind.command.starts_with("sort") && kind.keys.last().is_some_and(|it| it.contains(&b'*'))
+        {
+            kind.set_doubt(ScriptDoubt::ListsUntagged);
+        }
         // The key that has made it fail is not known. An empty one keeps it from looking cured.
         if kind.refused > 0 && kind.keys.len() == 1 && placement::is_cured(placement, &kind) {
             kind.keys.insert(0, Vec::new());

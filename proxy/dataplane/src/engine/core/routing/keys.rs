@@ -79,13 +79,8 @@ impl Routes {
     fn slot_of_pattern(&self, database: u16, pattern: &Pattern<'_>) -> Option<u16> {
         // A hash tag must be closed before the `*`, because an element may contain braces.
         let is_whole = self.topology.placement.of_whole(database.into()).is_some();
-        if is_whole || hash_tag(pattern.prefix()).is_some() {
-            return Some(self.slot(database, pattern.prefix()));
-        }
-        if pattern.keys.contains(&b'{') {
-            return None;
-        }
-        self.topology.placement.of_prefix(database.into(), pattern.prefix())
+        let prefix = pattern.prefix();
+        (is_whole || hash_tag(prefix).is_some()).then(|| self.slot(database, prefix))
     }
 }
 
@@ -197,11 +192,12 @@ impl Core {
         why: Option<&str>,
     ) -> Flow {
         self.note_cross_slot(session, (command, database), keys, true);
-        self.reject(
-            session,
-            id,
-            &command::crossslot(&self.routes.topology.placement, database, keys, why),
-        )
+        let is_pattern = matches!(command, ids::SORT | ids::SORT_RO)
+            && keys[1].is_some_and(|name| name.contains(&b'*'));
+        // No rule with a pattern is advised for an empty name.
+        let known = if is_pattern { vec![&[][..]] } else { keys.into_iter().flatten().collect() };
+        let advice = command::advice(&self.routes.topology.placement, database, &known);
+        self.reject(session, id, &command::crossslot(keys, why, &advice))
     }
 
     /// Refuses a request because this MOVE would take its key to another server, and records that.

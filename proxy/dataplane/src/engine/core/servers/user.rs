@@ -107,7 +107,7 @@ impl Core {
             _ => return Some(self.refuse_down(session, id, backend)),
         };
         let (name, address) = (self.user(session).name(), &target.address);
-        let which = if target.is_confined { " that script_keys=refuse cannot check" } else { "" };
+        let which = if target.is_confined { " that the proxy cannot check" } else { "" };
         let text = format!("ERR scripts of user '{name}'{which} cannot run on {address}: {why}");
         Some(self.reject(session, id, &text))
     }

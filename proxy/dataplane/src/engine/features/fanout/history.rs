@@ -232,7 +232,6 @@ mod tests {
             slots: vec![Slot { state, locked: false }; SLOT_COUNT],
             placement: Arc::default(),
             has_plain_fences: false,
-            copies: Default::default(),
             users: Default::default(),
             rules: Default::default(),
         }

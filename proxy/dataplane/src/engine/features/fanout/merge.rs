@@ -11,24 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The error of LATENCY GRAPH on a server that has no samples of the event.
 const NO_SAMPLES: &[u8] = b"-ERR No samples available";
 
-/// How the errors begin that say that something is already under way, each with the reply
-/// to the request that began it.
-const DONE: [(&[u8], &[u8]); 2] = [
-    (b"-ERR Background save already in progress", b"+Background saving started\r\n"),
-    (
-        b"-ERR Background append only file rewriting already in progress",
-        b"+Background append only file rewriting started\r\n",
-    ),
-];
-
 /// How to combine replies. If there is an error among them, it is the result, unless the rule says
 /// otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule {
     /// All did the same: the first reply.
     Alike,
-    /// The same, but it is no error if it is under way.
-    Repeated,
     /// The sum of the numbers.
     Sum,
     /// The minimum of the numbers.
@@ -64,13 +52,6 @@ impl Rule {
         if self == Self::Ping {
             return ponged(parts);
         }
-        if self == Self::Repeated {
-            let forgiven = |part: &Part| {
-                let done = DONE.iter().find(|(error, _)| part.reply.starts_with(error));
-                Part { reply: done.map_or(&part.reply[..], |(_, reply)| reply).to_vec(), ..*part }
-            };
-            return Self::Alike.merge(&parts.iter().map(forgiven).collect::<Vec<_>>(), protocol);
-        }
         let is_failure = |part: &&Part| {
             let is_left_out = self == Self::Text && part.reply.starts_with(NO_SAMPLES);
             read::error(&part.reply).is_some() && !is_left_out
@@ -79,7 +60,7 @@ impl Rule {
             return failed.reply.clone();
         }
         let merged = match self {
-            Self::Alike | Self::Repeated | Self::Kill | Self::Ping => None,
+            Self::Alike | Self::Kill | Self::Ping => None,
             Self::Sum => numbers(parts).map(|numbers| number(numbers.iter().sum())),
             Self::Least => numbers(parts).and_then(|all| all.into_iter().min()).map(number),
             Self::Text => texts(parts, protocol),

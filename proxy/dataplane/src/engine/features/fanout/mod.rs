@@ -246,9 +246,6 @@ impl FanOuts {
             FanOut::Alike => {
                 self.ask_all(core, session, id, Work::Merge(Rule::Alike), &[request.bytes])
             }
-            FanOut::Repeated => {
-                self.ask_all(core, session, id, Work::Merge(Rule::Repeated), &[request.bytes])
-            }
             FanOut::Sum => {
                 self.ask_all(core, session, id, Work::Merge(Rule::Sum), &[request.bytes])
             }

@@ -7,7 +7,6 @@ use crate::engine::effect::Effect;
 use crate::engine::features::fanout::check;
 use crate::ids::BackendId;
 use crate::resp::{read, write};
-use crate::topology::ScriptKeys;
 use codis_state::scripts::News;
 
 impl FanOuts {
@@ -43,8 +42,8 @@ impl FanOuts {
         Flow::Next
     }
 
-    /// Ends SCRIPT LOAD or SCRIPT FLUSH. If scripts are checked, no shard runs one that it does not
-    /// know, so the reply waits until all have the `news`.
+    /// Ends SCRIPT LOAD or SCRIPT FLUSH. No shard runs a script that it does not know, so the reply
+    /// waits until all have the `news`.
     pub(super) fn share_scripts(
         &mut self,
         core: &mut Core,
@@ -52,13 +51,9 @@ impl FanOuts {
         news: Option<News>,
         reply: Vec<u8>,
     ) {
-        let waits = news.is_some() && core.routes.topology.rules.script_keys != ScriptKeys::Off;
-        let waiter = waits.then_some(index);
-        core.effects.extend(news.map(|news| Effect::Scripts { news, waiter }));
-        match waits {
-            true => self.fans[index as usize].work = Work::Shared(reply),
-            false => self.end_fan(core, index, &reply),
-        }
+        let Some(news) = news else { return self.end_fan(core, index, &reply) };
+        core.effects.push(Effect::Scripts { news, waiter: Some(index) });
+        self.fans[index as usize].work = Work::Shared(reply);
     }
 
     /// See [`Engine::on_scripts_shared`](crate::engine::Engine::on_scripts_shared).

@@ -35,7 +35,7 @@ impl FanOuts {
             Ok(lanes) => lanes[0],
             Err(flow) => return flow,
         };
-        let (request, original) = match core.with_library_checks(id, request) {
+        let (request, original) = match Core::with_library_checks(id, request) {
             Some(checked) => (checked, Some(request.bytes.to_vec())),
             None => (request.bytes.to_vec(), None),
         };

@@ -191,8 +191,10 @@ impl Modes {
     fn notify(&mut self, core: &mut Core, session: SessionId) -> bool {
         let target = &core.sessions[session];
         let Some(wish) = self.notices.wishes.get_mut(&session) else { return false };
+        // The proxy cannot see a load balancer, which a client would leave for another address.
+        let may_name_address = core.routes.topology.rules.maint_notifications;
         let is_moving = self.view.is_leaving
-            && core.routes.topology.rules.maint_notifications
+            && (may_name_address || matches!(wish.wanted, Wanted::Nothing))
             && target.entrance.port == Port::Ordinary
             && wish.spared_until_us == 0;
         if !is_moving && wish.migrated.is_none() || !wish.may_tell(target) {

@@ -46,7 +46,6 @@ impl Modes {
         }
         match id {
             ids::FUNCTION_LOAD | ids::FUNCTION_RESTORE | ids::FUNCTION_DELETE => Part::RunOnce,
-            ids::BGSAVE | ids::BGREWRITEAOF => Part::Run(FanOut::Repeated, Share::ALL),
             // A server says what is wrong with it.
             ids::PUBSUB_CHANNELS | ids::PUBSUB_SHARDCHANNELS if request.len() > 3 => {
                 Part::Run(what, Share::ALL)

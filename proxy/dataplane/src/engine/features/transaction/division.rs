@@ -2,9 +2,8 @@
 
 use super::exec::elements;
 use super::listing::is_listing;
-use super::{Item, Queued, Transaction, Transactions, concerns_all};
-use crate::command::{self, CommandId, FanOut, Route, Splittable, ids};
-use crate::config;
+use super::{Item, Queued, Transaction};
+use crate::command::{self, CommandId, Route, Splittable, ids};
 use crate::engine::core::routing::lending::{self, Plan, Requests};
 use crate::engine::core::routing::split::Joined;
 use crate::engine::core::servers::user::LoginRequests;
@@ -66,20 +65,20 @@ pub(super) enum Indivisible {
 /// What the earlier requests of a transaction may have changed. These keys cannot be lent, because
 /// values are read before the transaction runs.
 #[derive(Default)]
-struct Changes {
+pub(super) struct Changes {
     keys: AHashSet<Vec<u8>>,
     all: bool,
 }
 
 impl Changes {
-    fn add(&mut self, command: CommandId, request: &Request<'_>) {
+    pub(super) fn add(&mut self, command: CommandId, request: &Request<'_>) {
         match lending::changes(command, request) {
             Some(keys) => self.keys.extend(keys),
             None => self.all = true,
         }
     }
 
-    fn has(&self, key: &[u8]) -> bool {
+    pub(super) fn has(&self, key: &[u8]) -> bool {
         self.all || self.keys.contains(key)
     }
 }
@@ -236,77 +235,6 @@ pub(super) fn join(
     Ok(joined)
 }
 
-impl Transactions {
-    /// Records what EXEC would refuse if the keys of the transaction were on several servers.
-    #[cold]
-    pub(super) fn note_queue(
-        &self,
-        core: &mut Core,
-        session: SessionId,
-        transaction: &Transaction,
-    ) {
-        let is_strict = core.settings.config.transactions == config::Transactions::Strict;
-        let needs_one_group = |command: &CommandId| {
-            command.command().route == Route::FanOut(FanOut::Single)
-                || is_strict && concerns_all(*command)
-        };
-        if let Some(command) = transaction.commands().find(needs_one_group) {
-            core.note_one_group(session, command);
-        }
-        if is_strict {
-            return self.note_whole_queue(core, session, transaction);
-        }
-        let takes_values = |queued: &Queued| match queued {
-            Queued::Server { command, .. } => lending::is_served(*command),
-            Queued::Select { .. } | Queued::After(_) | Queued::Refused(_) => false,
-        };
-        let lends = transaction.queue.iter().any(takes_values);
-        let (mut keys, mut changes) = (Vec::new(), Changes::default());
-        transaction.each(|item| {
-            let Item::Request(id, request, database) = item else { return };
-            if Splittable::of(id, request).is_none() {
-                keys.clear();
-                let _ = command::keys(id, request, &mut keys);
-                let is_served = may_lend(core, session, database)
-                    && lending::can_serve(id, &keys, request, |key| changes.has(key));
-                if !is_served {
-                    core.find_cross_slot(session, (id, request, database), &keys);
-                }
-            }
-            if lends {
-                changes.add(id, request);
-            }
-        });
-    }
-
-    /// Records two keys of a transaction that are in different slots. One server must have all keys
-    /// of the transaction.
-    fn note_whole_queue(&self, core: &mut Core, session: SessionId, transaction: &Transaction) {
-        let (mut first, mut found) = (None, None);
-        transaction.each(|item| {
-            let Item::Request(id, request, database) = item else { return };
-            let mut keys = Vec::new();
-            let _ = command::keys(id, request, &mut keys);
-            for key in keys {
-                let slot = core.routes.slot_in(database, id, request, key);
-                let name = || request.arg(key as usize).to_vec();
-                let (known, one, _) = first.get_or_insert_with(|| (slot, name(), (id, database)));
-                if *known != slot && found.is_none() {
-                    found = Some(((id, database), one.clone(), name()));
-                }
-            }
-        });
-        let watched = self.watched_slots(session);
-        if let Some((known_as, one, other)) = found {
-            core.note_cross_slot(session, known_as, [Some(&one), Some(&other)], false);
-        } else if let Some((slot, key, known_as)) = first
-            && watched.is_some_and(|watched| watched.only() != Some(slot))
-        {
-            core.note_cross_slot(session, known_as, [Some(&key), None], false);
-        }
-    }
-}
-
 /// The slots that decide where a request of a divided transaction runs. A listing does not take a
 /// script away from the one server of the other requests.
 fn slots_of_runner(
@@ -383,7 +311,7 @@ pub(super) fn server_at(core: &Core, backend: BackendId) -> Option<u16> {
 
 /// Whether values can be lent to a request of the session's transaction. They are read in the
 /// session's database.
-fn may_lend(core: &Core, session: SessionId, database: u16) -> bool {
+pub(super) fn may_lend(core: &Core, session: SessionId, database: u16) -> bool {
     database == core.sessions[session].database
 }
 
@@ -499,6 +427,7 @@ pub(super) fn refuse_queue(
     id: CommandId,
     transaction: &Transaction,
     (one, other): (u16, u16),
+    why: Option<&str>,
 ) -> Flow {
     let mut refused = None;
     let mut named = [None, None];
@@ -523,7 +452,7 @@ pub(super) fn refuse_queue(
         }
     });
     let named = [named[0].as_deref(), named[1].as_deref()];
-    refused.unwrap_or_else(|| core.refuse_keys(session, id, known_as, named, None))
+    refused.unwrap_or_else(|| core.refuse_keys(session, id, known_as, named, why))
 }
 
 #[cfg(test)]

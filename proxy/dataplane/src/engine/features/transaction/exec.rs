@@ -1,7 +1,7 @@
 //! EXEC: the queue is sent as one piece, and the replies come back as one.
 
 use super::scripts::{QueuedScripts, admit_scripts};
-use super::{Later, Queued, Replay, Step, Transaction, Transactions};
+use super::{Later, Queued, Replay, Step, Transaction, Transactions, spanning};
 use crate::command::{CommandId, ids};
 use crate::config;
 use crate::engine::core::servers::health::{command_of_exec, may_take_long};
@@ -154,7 +154,11 @@ impl Transactions {
         });
         match found {
             Ok(backend) => {
-                if slots.only().is_none() && core.notes_cross_slots() {
+                let is_noted = match slots.only() {
+                    None => core.notes_cross_slots(),
+                    Some(_) => core.notes_joined_keys() && self.is_joined(session, &transaction),
+                };
+                if is_noted {
                     self.note_queue(core, session, &transaction);
                 }
                 core.reads_slots(session, &slots);
@@ -192,20 +196,20 @@ impl Transactions {
         watcher: Option<BackendId>,
         apart: (u16, u16),
     ) -> Flow {
-        let flow = match (core.settings.config.transactions, transaction.first_for_all()) {
-            (config::Transactions::Split, _) => {
-                return self.exec_apart(core, session, id, transaction, watcher, None);
-            }
-            (config::Transactions::Strict, Some(command)) => {
+        let flow = match self.obstacle(core, session, &transaction, apart) {
+            None => return self.exec_apart(core, session, id, transaction, watcher, None),
+            Some(spanning::Obstacle::Everywhere(command)) => {
                 let text = format!(
-                    "ERR {} concerns every server, and this proxy runs transactions on one server \
-                     only: send it outside of the transaction, or set transactions to split",
+                    "ERR {} concerns every server, so the transaction could not be atomic: send \
+                     it outside of the transaction, or set transactions to split",
                     command.command().name.to_uppercase()
                 );
                 core.reject(session, id, &text)
             }
-            (config::Transactions::Strict, None) => {
-                refuse_queue(core, session, id, &transaction, apart)
+            Some(spanning::Obstacle::Apart(one, other)) => {
+                let is_default = core.settings.config.transactions == config::Transactions::Auto;
+                let why = is_default.then_some(spanning::NOT_ATOMIC);
+                refuse_queue(core, session, id, &transaction, (one, other), why)
             }
         };
         self.end_watch(core, session);

@@ -32,6 +32,7 @@ mod listing;
 mod parts;
 mod queue;
 mod scripts;
+mod spanning;
 mod watch;
 use crate::command::{self, CommandId, Local, Route, ids};
 use crate::engine::core::connections::session::Elements;
@@ -260,11 +261,6 @@ impl Transaction {
                 _ => {}
             }
         }
-    }
-
-    /// The first request that is queued for every server.
-    fn first_for_all(&self) -> Option<CommandId> {
-        self.commands().find(|command| concerns_all(*command))
     }
 }
 

@@ -150,7 +150,7 @@ impl Transactions {
         let division = match divide(core, session, &transaction, guard, only) {
             Ok(division) => division,
             Err(Indivisible::Apart(one, other)) => {
-                return refuse_queue(core, session, id, &transaction, (one, other));
+                return refuse_queue(core, session, id, &transaction, (one, other), None);
             }
             Err(Indivisible::Nowhere(slot, reason)) => {
                 return match core.no_route(session, id, slot, reason) {

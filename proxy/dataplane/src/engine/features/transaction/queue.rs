@@ -168,7 +168,7 @@ impl Transactions {
         let database = self.next_database(core, session);
         let bytes = match what {
             FanOut::FlushDb | FanOut::FlushAll => flush_request(database, what, request),
-            _ => core.with_library_checks(id, request).or_else(|| Some(request.bytes.to_vec())),
+            _ => Core::with_library_checks(id, request).or_else(|| Some(request.bytes.to_vec())),
         };
         let Some(bytes) = bytes else {
             // With a wrong syntax it fails when it runs.
@@ -184,7 +184,7 @@ impl Transactions {
     fn queue_listing(&mut self, core: &mut Core, call: Call<'_>) -> Flow {
         let Call { session, id, request } = call;
         let is_whole = core.is_whole(self.next_database(core, session));
-        let may_divide = core.settings.config.transactions == config::Transactions::Split;
+        let may_divide = core.settings.config.transactions != config::Transactions::Strict;
         let has_place = is_whole || may_divide || core.routes.has_one_server();
         if !has_place || !core.share_of(session).is_all() {
             return self.queue_after(core, call);

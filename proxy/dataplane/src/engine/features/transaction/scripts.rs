@@ -67,7 +67,8 @@ pub(super) fn admit_scripts(
             }
             let topology = &core.routes.topology;
             let groups = own.iter().filter_map(|it| topology.slots[usize::from(it)].state.group());
-            let groups: BTreeSet<u32> = groups.map(|group| topology.group(group).id).collect();
+            let groups: BTreeSet<u32> =
+                groups.map(|group| topology.group(group).identity()).collect();
             let call = core.script_call(Call { session, id, request }, database);
             for group in groups {
                 let Ok(so_far) = outcome else { break };

@@ -12,14 +12,16 @@ use crate::engine::core::routing::settle::serving;
 use crate::engine::core::{Body, Call, Core, Flags, Flow, Location, Stall, is_reserved};
 use crate::engine::features::transaction::{confirm, deny};
 use crate::ids::{BackendId, SessionId};
-use crate::slots::SlotSet;
+use crate::slots::{self, SlotSet};
 use crate::topology::Topology;
 
 /// The state of a session's WATCH.
 #[derive(Debug)]
 pub(super) struct Watch {
     /// The slots of all watched keys, which are on one server.
-    slots: SlotSet,
+    pub(super) slots: SlotSet,
+    /// The slot that all of them would have without placement rules.
+    pub(super) own_slot: Option<u16>,
     lease: BackendId,
 }
 
@@ -46,15 +48,25 @@ impl Transactions {
         if let Some((watched, _)) = &watched {
             slots.extend(watched);
         }
+        let own_slot = match core.routes.has_rules() {
+            true => keys.iter().map(|key| slots::slot(key)).collect::<SlotSet>().only(),
+            false => slots.only(),
+        };
+        let earlier = self.watches.get(&session);
+        let own_slot = own_slot.filter(|_| earlier.is_none_or(|it| it.own_slot == own_slot));
         let lease = match core.routes.locate(&slots) {
             Location::At(server) => {
                 if let Some(flow) = core.await_master(session, server) {
                     return flow;
                 }
-                if slots.only().is_none() && core.notes_cross_slots() {
+                let is_noted = match slots.only() {
+                    None => core.notes_cross_slots(),
+                    Some(_) => own_slot.is_none() && core.notes_joined_keys(),
+                };
+                if is_noted {
                     note_watch(core, call);
                 }
-                self.watching(core, session, slots, server)
+                self.watching(core, session, (slots, own_slot), server)
             }
             Location::Nowhere(slot, reason) => return core.no_route(session, id, slot, reason),
             Location::Apart(one, other) => {
@@ -80,7 +92,7 @@ impl Transactions {
         &mut self,
         core: &mut Core,
         session: SessionId,
-        slots: SlotSet,
+        (slots, own_slot): (SlotSet, Option<u16>),
         server: u16,
     ) -> Result<BackendId, String> {
         let lease = match self.watched(core, session) {
@@ -92,7 +104,7 @@ impl Transactions {
             _ => core.own_connection(session, server, slots)?,
         };
         core.sessions[session].watch = WatchState::Intact;
-        self.watches.insert(session, Watch { slots, lease });
+        self.watches.insert(session, Watch { slots, own_slot, lease });
         Ok(lease)
     }
 
@@ -147,7 +159,7 @@ impl Transactions {
         core: &mut Core,
         session: SessionId,
     ) -> Option<(SlotSet, Option<BackendId>)> {
-        let Watch { slots, lease } = *self.watches.get(&session)?;
+        let Watch { slots, lease, .. } = *self.watches.get(&session)?;
         let holds =
             core.sessions[session].watch == WatchState::Intact && core.leased(lease).is_some();
         Some((slots, holds.then_some(lease)))
@@ -182,13 +194,15 @@ impl Transactions {
     }
 }
 
-/// Records that a session watches keys of several slots that are now on one server.
+/// Records that a session watches keys that need to stay on one server.
 #[cold]
 fn note_watch(core: &mut Core, call: Call<'_>) {
     let Call { session, id, request } = call;
     let database = core.sessions[session].database;
     let slot = |place: usize| core.routes.slot(database, request.arg(place));
+    let own = |place: usize| slots::slot(request.arg(place));
     let other = (2..request.len()).find(|place| slot(*place) != slot(1));
+    let other = other.or_else(|| (2..request.len()).find(|place| own(*place) != own(1)));
     let keys = [Some(request.arg(1)), other.map(|place| request.arg(place))];
     core.note_cross_slot(session, (id, database), keys, false);
 }

@@ -1,12 +1,14 @@
 // The placement rules, which keep keys on one server.
 
 import { askMember, change } from './api.js';
+import { harmBoxes } from './consent.js';
 import { ask, changer, details, reason, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { whole } from './format.js';
 import { product } from './live.js';
 import { memoryPlan } from './memory.js';
 import { polled } from './polled.js';
+import { brokenRequests } from './slots.js';
 import { table } from './tables.js';
 import { notesOf, said, t } from './words.js';
 
@@ -17,7 +19,7 @@ import { notesOf, said, t } from './words.js';
  * @property {Rule[]} rules
  * @property {string} remedy
  * @property {object} phrase
- * @property {{ command: string, refused: number, strayed: number }[]} requests
+ * @property {{ command: string, refused: number }[]} requests
  * @property {{ keys: number }[]} relocations
  */
 
@@ -29,14 +31,17 @@ const currentPlacement = polled('GetPlacement');
  * @returns {Promise<string>} Empty if it asks.
  */
 async function editRules(edit) {
-  const run = async () =>
-    report(t('The rules change when their keys have moved.'), await change('EditPlacement', edit));
   const checked = await askMember('CheckPlacement', edit);
-  if (!checked.memory?.transfers.length && !checked.problems.length) return run();
+  const { needs, refused } = checked;
+  const run = async () => report(t('The rules change when their keys have moved.'),
+    await change('EditPlacement', { ...edit, call: { allows: needs } }));
+  if (!checked.memory?.transfers.length && !checked.problems.length && !needs.length) return run();
   const notes = [...checked.capacity, ...checked.problems].map((note) => said(note));
   setTimeout(() => ask({
-    title: t('The plan'), action: t('Carry out'), danger: checked.problems.length > 0,
-    text: [memoryPlan(checked.memory), ...notes], run,
+    title: t('The plan'), action: t('Carry out'),
+    danger: checked.problems.length + needs.length > 0,
+    text: [memoryPlan(checked.memory), ...notes, brokenRequests(refused), ...harmBoxes(needs)],
+    run,
   }));
   return '';
 }
@@ -94,7 +99,7 @@ function suggestionItem({ rules, remedy, phrase, requests, relocations }, close)
   const commands = new Set(requests.map(({ command }) => command.toUpperCase()));
   const keys = relocations.reduce((sum, one) => sum + one.keys, 0);
   return h('div', {},
-    h('p', {}, requests.every(({ refused, strayed }) => !refused && !strayed)
+    h('p', {}, requests.every(({ refused }) => !refused)
       ? t('Would be refused with a second group: {0}', [...commands].join(', '))
       : t('Refused: {0}', [...commands].join(', '))),
     table(ruleColumns(), rules.map(ruleCells), said(phrase, remedy)),

@@ -1,6 +1,7 @@
 // Creates and scales the product: the request, its plan, and the progress of the leader.
 
 import { askMember, change, make, Refused } from './api.js';
+import { allHarms, withConsent } from './consent.js';
 import { ask, changer, details, reason, redrawDialogs, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { groups, product } from './live.js';
@@ -21,6 +22,7 @@ import { language, said, t } from './words.js';
  * @property {Problem[]} problems
  * @property {Problem[]} obstacles
  * @property {object[]} refused
+ * @property {string[]} needs
  * @property {import('./memory.js').MemoryPlan} [memory]
  * @property {{ text: string, phrases: object[] }} [survival]
  */
@@ -53,7 +55,7 @@ const needsWipe = (obstacle) => obstacle.remedy === 'REMEDY_WIPE_SERVER';
  * @returns {Promise<ShapePlan>}
  */
 async function planShape({ request, filled, wipe }) {
-  const made = await askMember('PlanShape', { ...request, wipe: [...wipe] });
+  const made = await askMember('PlanShape', { ...request, wipe: [...wipe], allows: allHarms() });
   for (const one of made.obstacles.filter(needsWipe)) filled.set(one.subject.server, one);
   return made;
 }
@@ -76,14 +78,15 @@ async function followGoal() {
  */
 async function carryOut(review) {
   for (let attempt = 1; ; attempt += 1) {
-    const { change: goal, epoch, steps } = review.plan;
+    const { change: goal, epoch, steps, needs } = review.plan;
     try {
       const call = { expect_epoch: epoch, ignores_users: true };
       return await change('Change', { command: { goal_set: goal }, call });
     } catch (error) {
       if (!(error instanceof Refused) || error.refusal !== 'EPOCH_CONFLICT') throw error;
       review.plan = await planShape(review);
-      const isSame = review.plan.change && String(review.plan.steps) === String(steps);
+      const isSame = review.plan.change && String(review.plan.steps) === String(steps)
+        && String(review.plan.needs) === String(needs);
       if (!isSame || attempt === PLANS_MAX) throw error;
     }
   }
@@ -136,7 +139,8 @@ function reviewContent(review, close) {
         wipeLabel(obstacle)))),
     h('p', { class: 'alert', role: 'alert' }, error || undefined),
     h('footer', {}, h('button', { onclick: close }, t('Cancel')),
-      h('button', { class: wipe.size ? 'danger' : 'primary', onclick: confirm,
+      h('button', { class: wipe.size ? 'danger' : 'primary',
+        onclick: () => withConsent(made.needs, confirm),
         disabled: !made.change || calls > 0, 'aria-busy': String(calls > 0) }, t('Carry out'))),
   ];
 }

@@ -2,6 +2,7 @@
 
 import { askMember, change, make } from './api.js';
 import { bar } from './charts.js';
+import { withConsent } from './consent.js';
 import { ask, changer, mayChange, reason, report, tell } from './dialogs.js';
 import { h } from './dom.js';
 import { bytes, count, micros, ranges, span, whole } from './format.js';
@@ -200,6 +201,7 @@ async function look(made, redraw) {
   try {
     const checked = await askMember('CheckMoves', { moves: mine.moves });
     mine.refused = checked.refused;
+    mine.needs = checked.needs;
     mine.memory = checked.memory;
     mine.notes = [...mine.notes, ...notesOf(checked)];
   } catch (error) {
@@ -277,7 +279,7 @@ function planPanel(redraw) {
         if (mine.assignments.length === 1) tell(report(t('The slots are assigned.'), changed));
       }
       if (moves.length) {
-        const changed = await change('MigrateSlots', { moves });
+        const changed = await change('MigrateSlots', { moves, call: { allows: mine.needs } });
         tell(report(t('{0} slots are queued to move.', whole(moves.length)), changed));
       }
       if (plan === mine) plan = undefined;
@@ -309,7 +311,8 @@ function planPanel(redraw) {
       t('Clients keep working while keys are copied. When slots switch over, requests wait for a few milliseconds.')),
     h('footer', {}, h('button', { onclick: close }, t('Discard')),
       hasWork && h('button',
-        { class: 'primary', id: 'confirm-plan', disabled: Boolean(busy), onclick: confirm },
+        { class: 'primary', id: 'confirm-plan', disabled: Boolean(busy),
+          onclick: () => withConsent(plan.needs ?? [], confirm) },
         assigned.length ? t('Carry out')
           : moves.length === 1 ? t('Move 1 slot') : t('Move {0} slots', whole(moves.length)))));
 }

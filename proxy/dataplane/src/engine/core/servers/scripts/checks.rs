@@ -1,21 +1,22 @@
 //! Sends scripts with checks of their keys in place of the clients' scripts; see [`crate::lua`].
 //!
-//! That is done only if `script_keys` asks for it and there are several groups, or if the call is
-//! [watched](super::watch).
+//! That is done if there are several groups, or if the call is [watched](super::watch).
 
 use super::{ScriptCall, Scripts, digest, replaced};
 use crate::command::{CommandId, ids};
 use crate::engine::core::Core;
 use crate::engine::core::routing::forward::FIRST_ARGUMENT;
 use crate::engine::core::servers::apart::APART_BYTES_MIN;
-use crate::lua::context::{Context, Refuses, SlotBits};
+use crate::ids::BackendId;
+use crate::lua::context::{Context, SlotBits};
 use crate::lua::library::TWIN;
 use crate::lua::{Analysis, Marked, original_of_chunk};
 use crate::resp::Request;
 use crate::resp::request::strict_integer;
 use crate::slots::SlotSet;
-use crate::topology::{GroupIndex, ScriptKeys, SlotState, Topology};
+use crate::topology::{Group, GroupIndex, SlotState, Topology};
 use ahash::AHashMap;
+use codis_conventions::slots::hash_tag;
 use codis_proto::link::v1::ScriptDoubt;
 use codis_service::hex::hex;
 use codis_state::placement::{Neighbours, Placement};
@@ -63,7 +64,7 @@ struct Home {
 pub(super) struct Checks {
     /// The topology that `homes`, `known` and `loaders` are for.
     topology: Option<Arc<Topology>>,
-    /// By the number of the group.
+    /// By [`Group::identity`].
     homes: AHashMap<u32, Home>,
     /// By their digests.
     known: AHashMap<Digest, Rc<Known>>,
@@ -101,7 +102,7 @@ impl Checks {
     fn home(&mut self, topology: &Arc<Topology>, group: u32) -> &Home {
         self.follow(topology);
         self.homes.entry(group).or_insert_with(|| {
-            let is_own = |index: GroupIndex| topology.group(index).id == group;
+            let is_own = |index: GroupIndex| topology.group(index).identity() == group;
             let own = || {
                 let all = (0..).zip(&topology.slots);
                 all.filter(|(_, slot)| slot.state.group().is_some_and(is_own))
@@ -202,26 +203,34 @@ fn stays_in_slot(marked: &Marked, placement: &Placement, call: ScriptCall<'_>) -
 }
 
 impl Core {
-    /// What happens now if a script uses a key of another server.
-    pub(crate) fn script_keys(&self) -> ScriptKeys {
-        let topology = &self.routes.topology;
-        if topology.groups.len() > 1 { topology.rules.script_keys } else { ScriptKeys::Off }
+    /// Whether a script could use a key of another server.
+    pub(super) fn checks_scripts(&self) -> bool {
+        self.routes.topology.groups.len() > 1
     }
 
-    /// What the checks refuse.
-    pub(super) fn refuses(&self) -> Refuses {
-        if self.script_keys() == ScriptKeys::Refuse { Refuses::All } else { Refuses::Nothing }
+    /// The [`Group::identity`] of a connection's server.
+    pub(super) fn group_of_scripts(&self, backend: BackendId) -> u32 {
+        let target = &self.backends[backend];
+        if target.group != 0 {
+            return target.group;
+        }
+        let has_it = |group: &&Group| {
+            group.master == target.address
+                || group.replicas.iter().any(|set| set.contains(&target.address))
+        };
+        self.routes.topology.groups.iter().find(has_it).map_or(0, Group::identity)
     }
 
     /// Whether a script is refused although servers may have it: nobody has its text any more, so
     /// it cannot be checked. The client then loads it again.
     pub(crate) fn is_unknown_script(&self, name: &[u8]) -> bool {
-        self.refuses_unknown_scripts()
+        self.refuses_unchecked_code()
             && digest(name).is_some_and(|digest| self.scripts.library.get(&digest).is_none())
     }
 
-    pub(super) fn refuses_unknown_scripts(&self) -> bool {
-        self.script_keys() == ScriptKeys::Refuse && !self.routes.has_one_owner
+    /// Whether code needs checks, because several groups have slots.
+    pub(super) fn refuses_unchecked_code(&self) -> bool {
+        self.checks_scripts() && !self.routes.has_one_owner
     }
 
     /// Whether a group hands keys over, which a call with checks might use.
@@ -244,6 +253,24 @@ impl Core {
         self.known_script(call, digest).map_or(ScriptDoubt::UnknownText, |it| it.analysis.doubt)
     }
 
+    /// Records a call that may compute the names of keys which only a rule keeps on its server.
+    pub(super) fn note_if_joined(&mut self, call: ScriptCall<'_>, doubt: ScriptDoubt) {
+        let key = neighbours(&self.routes.topology.placement, call).0.unwrap_or_default();
+        if self.routes.topology.placement.slot(call.database.into(), key).is_none() {
+            return;
+        }
+        let known = call.digest.map(|digest| self.known_script(call, digest));
+        let computes = known.is_none_or(|it| it.is_some_and(|it| it.analysis.marked.is_some()));
+        let is_unchecked = doubt != ScriptDoubt::None;
+        if is_unchecked && self.is_whole(call.database) && doubt != ScriptDoubt::UnknownText {
+            // Only the leader knows whether a library just waits for its checks.
+            let doubt = if call.digest.is_some() { doubt } else { ScriptDoubt::None };
+            self.note_joined_script(call, key, doubt);
+        } else if !is_unchecked && computes && hash_tag(key).is_none() {
+            self.note_joined_script(call, key, doubt);
+        }
+    }
+
     /// Whether a call of the script with this digest gets checks.
     pub(super) fn gets_checks(&mut self, call: ScriptCall<'_>, digest: Digest) -> bool {
         let known = self.known_script(call, digest);
@@ -258,7 +285,6 @@ impl Core {
         (call, is_watched): (ScriptCall<'_>, bool),
         write: impl FnOnce(&Context<'_>, &Placement) -> Vec<u8>,
     ) -> Vec<u8> {
-        let refuses = if is_watched { Refuses::NothingYet } else { self.refuses() };
         let topology = &self.routes.topology;
         let (key, neighbours) = neighbours(&topology.placement, call);
         let own = is_watched.then(|| {
@@ -267,8 +293,7 @@ impl Core {
             SlotBits::of(&slot.into_iter().collect())
         });
         let slots = own.as_ref().unwrap_or(&self.scripts.checks.home(topology, group).slots);
-        let copies = topology.copies.get(&group).map(Vec::as_slice);
-        let context = Context { slots, copies, refuses, database: call.database, key, neighbours };
+        let context = Context { slots, is_watched, database: call.database, key, neighbours };
         write(&context, &topology.placement)
     }
 
@@ -281,7 +306,7 @@ impl Core {
         (digest, may_use_loader): (Digest, bool),
     ) -> Option<Substitute> {
         let is_watched = self.watches(call, &digest);
-        if !is_watched && self.script_keys() == ScriptKeys::Off {
+        if !is_watched && !self.checks_scripts() {
             return None;
         }
         let Some(known) = self.known_script(call, digest) else {

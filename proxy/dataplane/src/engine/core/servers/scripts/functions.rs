@@ -9,7 +9,6 @@ use crate::command::{CommandId, ids};
 use crate::engine::core::{Core, Kind, Lane};
 use crate::lua::library::{self, TWIN};
 use crate::resp::{Request, encode, read};
-use crate::topology::ScriptKeys;
 use ahash::AHashMap;
 use codis_conventions::server_errors::Condition;
 use codis_proto::link::v1::ScriptDoubt;
@@ -61,7 +60,7 @@ impl Functions {
 
 impl Core {
     pub(super) fn checks_functions(&self) -> bool {
-        self.watches_scripts() || self.script_keys() != ScriptKeys::Off
+        self.watches_scripts() || self.checks_scripts()
     }
 
     /// Whether the function of a call lacks checks. `None` while the call has to wait for the list
@@ -89,7 +88,8 @@ impl Core {
             return true;
         }
         let mut masters = self.masters().into_iter();
-        let Some(master) = masters.find(|it| self.routes.topology.group(it.group).id == group)
+        let Some(master) =
+            masters.find(|it| self.routes.topology.group(it.group).identity() == group)
         else {
             return false;
         };
@@ -143,7 +143,7 @@ impl Core {
     pub(super) fn call_of_twin(&mut self, group: u32, call: ScriptCall<'_>) -> Option<Vec<u8>> {
         let (request, name) = (call.request, call.request.arg(1));
         let is_watched = self.watches(call, name);
-        if !is_watched && self.script_keys() == ScriptKeys::Off {
+        if !is_watched && !self.checks_scripts() {
             return None;
         }
         let known = self.scripts.functions.get(&group);
@@ -159,15 +159,7 @@ impl Core {
 
     /// FUNCTION LOAD or FUNCTION RESTORE with checks in its libraries. They get them with one group
     /// too, because libraries stay when groups are added.
-    pub(crate) fn with_library_checks(
-        &self,
-        id: CommandId,
-        request: &Request<'_>,
-    ) -> Option<Vec<u8>> {
-        let rules = self.routes.topology.rules;
-        if rules.script_keys == ScriptKeys::Off {
-            return None;
-        }
+    pub(crate) fn with_library_checks(id: CommandId, request: &Request<'_>) -> Option<Vec<u8>> {
         let checked = library::with_checks;
         let (place, changed) = match id {
             ids::FUNCTION_LOAD => (request.len() - 1, checked(request.arg(request.len() - 1))?),

@@ -28,7 +28,6 @@ use crate::engine::effect::Effect;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::request::{Limits, Parsed, Progress, parse};
 use crate::resp::{Request, write};
-use crate::topology::ScriptKeys;
 pub(crate) use admission::Obstacle;
 use ahash::AHashMap;
 use checks::{Checked, Substitute};
@@ -96,7 +95,7 @@ pub(crate) struct Scripts {
     told: (u32, u32),
     checks: checks::Checks,
     watch: watch::Watch,
-    /// By the number of the group.
+    /// By the identity of the group.
     functions: AHashMap<u32, functions::Functions>,
     /// Until when more flushes of scripts are expected, in microseconds.
     flushes_until_us: u64,
@@ -177,7 +176,7 @@ impl Core {
         }
         let database = self.sessions[session].database;
         let script = self.script_call(call, database);
-        let login = match self.admit_script(self.backends[backend].group, script) {
+        let login = match self.admit_script(self.group_of_scripts(backend), script) {
             Ok(login) => login,
             Err(Obstacle::Passing) => return self.wait_for_script(session, id),
             Err(Obstacle::Refusal(text)) => return self.reject(session, id, &text),
@@ -257,7 +256,7 @@ impl Core {
     ) -> Option<Replacement> {
         let replacement = match call.id {
             ids::FCALL | ids::FCALL_RO => {
-                self.call_of_twin(self.backends[backend].group, call)?.into()
+                self.call_of_twin(self.group_of_scripts(backend), call)?.into()
             }
             _ => self.replacement_of_script(backend, call, company)?,
         };
@@ -277,7 +276,7 @@ impl Core {
             |name, script: &[u8], more: &[Vec<u8>]| replaced(request, [name, script], 0, more);
         let is_by_digest = matches!(id, ids::EVALSHA | ids::EVALSHA_RO);
         let is_loaded = self.scripts.library.get(&digest).map(|script| script.loaded);
-        if is_by_digest && is_loaded.is_none() && self.refuses_unknown_scripts() {
+        if is_by_digest && is_loaded.is_none() && self.refuses_unchecked_code() {
             return Some(with(request.arg(0), hex(&OF_NO_SCRIPT).as_bytes(), &[]).into());
         }
         // Since Redis 7.4, a server evicts a script that EVAL has brought before SCRIPT LOAD.
@@ -285,7 +284,7 @@ impl Core {
         // An error in a transaction does not show which call it is of.
         let may_use_loader = !needs_loading && company != Company::Transaction;
         let substitute =
-            self.substitute(self.backends[backend].group, call, (digest, may_use_loader));
+            self.substitute(self.group_of_scripts(backend), call, (digest, may_use_loader));
         if needs_loading {
             self.load_script(backend, substitute.as_ref().map_or(digest, |it| it.checked.digest));
         }
@@ -328,7 +327,7 @@ impl Core {
         {
             self.load_script(backend, digest);
         }
-        if runs_script(id) && self.routes.topology.rules.script_keys != ScriptKeys::Off {
+        if runs_script(id) {
             let loaded = self.backends[backend].loaded.get_or_insert_default();
             // The call may be part of a transaction.
             (loaded.has_checks, loaded.has_queued_checks) = (true, true);

@@ -7,9 +7,8 @@ use crate::engine::core::connections::backend::Loaded;
 use crate::engine::core::routing::forward::FIRST_ARGUMENT;
 use crate::engine::core::{Backend, Core, InFlight, Kind};
 use crate::ids::BackendId;
-use crate::lua::context::Refuses;
 use crate::lua::library::TWIN;
-use crate::lua::stray::{self, Reach, Stray};
+use crate::lua::stray::{self, Stray};
 use crate::resp::{Request, encode, read, write};
 use codis_service::hex::hex;
 use codis_state::placement;
@@ -26,7 +25,7 @@ const NO_FUNCTION: &[u8] = b"-ERR Function not found";
 
 /// How servers refuse a command of a script, and what follows that for confined code.
 const NOT_ALLOWED: [&[u8]; 2] = [b"can't run this command", b"has no permissions to run"];
-const CONFINED: &[u8] = b"; script_keys=refuse cannot check this code, so it cannot run SELECT, \
+const CONFINED: &[u8] = b"; the proxy cannot check this code, so it cannot run SELECT, \
     MOVE, COPY, MIGRATE, SWAPDB or a flush: send these alone, or in a small script without \
     loadstring or _G";
 
@@ -100,11 +99,7 @@ impl Core {
                 return self.restored(backend, entry, result);
             }
             if let Some(stray) = self.stray_in(backend, entry, line) {
-                let is_refused = self.refuses() != Refuses::Nothing
-                    && !self.routes.has_one_owner
-                    && stray.reach != Reach::Tagged
-                    && !line.starts_with(stray::REPORTED);
-                self.note_stray(entry, &stray, is_refused);
+                self.note_stray(entry, &stray, self.refuses_unchecked_code());
             }
             return Some(match result {
                 [] => encode::null(self.backends[backend].protocol),

@@ -6,7 +6,6 @@
 use super::ScriptCall;
 use crate::engine::core::Core;
 use crate::engine::core::routing::forward::FIRST_ARGUMENT;
-use crate::topology::ScriptKeys;
 
 /// How many calls of a script with the same kind of first key are watched per second.
 const CALLS_MAX: u8 = 32;
@@ -27,7 +26,7 @@ pub(super) struct Watch {
 impl Core {
     /// Whether scripts are watched now.
     pub(crate) fn watches_scripts(&self) -> bool {
-        self.routes.has_one_owner && self.routes.topology.rules.script_keys != ScriptKeys::Off
+        self.routes.has_one_owner && self.settings.follows_group
     }
 
     /// Whether this call is one of those that are watched. `script` is a digest or a name.

@@ -1,28 +1,37 @@
-//! What the state knows about requests that need keys of several slots, and what proxies do with
-//! scripts that use keys of other servers.
+//! The setting `script_keys`, which let scripts use keys of other servers up to version 6.
 
 use std::collections::BTreeMap;
 
-use codis_proto::link::v1::CrossSlot;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
 use pb::placement_change::Phase;
-use prost::Message as _;
 
+use super::settings::former_text;
 use crate::actions::has_copies;
 use crate::placement_rules::groups_with_slots;
 use crate::refusal::Refusal;
-use crate::settings::{self, Setting};
-use crate::version::V6;
+use crate::requests_seen::may_have_misplaced;
+use crate::version::{V6, V7};
 
-/// How many kinds of requests are stored.
-pub const KINDS_MAX: usize = 96;
+pub(crate) const SCRIPT_KEYS: &str = "script_keys";
 
-/// The largest size of one, in bytes.
-pub const KIND_BYTES_MAX: usize = 1024;
+fn setting(data: &pb::State) -> &str {
+    former_text(data, SCRIPT_KEYS).unwrap_or("refuse")
+}
+
+pub(super) fn may_run_unchecked(data: &pb::State) -> bool {
+    setting(data) != "refuse"
+}
+
+/// Whether moves wait for the end of a rolling upgrade. Proxies of the earlier release may let
+/// scripts write on any server, and a move could lose such a write.
+#[must_use]
+pub fn pauses_moves(data: &pb::State) -> bool {
+    data.version == V6 && may_run_unchecked(data)
+}
 
 /// Whether a move has begun to bring misplaced keys to their owners, and has not ended.
-pub(crate) fn is_collecting(data: &pb::State) -> bool {
+fn is_collecting(data: &pb::State) -> bool {
     let change = data.placement.as_ref().and_then(|placement| placement.change.as_ref());
     let mut moves = data.slots.iter().filter_map(|slot| slot.action.as_ref());
     change.is_some_and(|change| change.refuses_script_keys)
@@ -30,26 +39,24 @@ pub(crate) fn is_collecting(data: &pb::State) -> bool {
 }
 
 /// What proxies do now. That is the setting, unless a move has found misplaced keys.
-pub(crate) fn in_force(data: &pb::State) -> pb::ScriptKeys {
-    match settings::text(data, Setting::ScriptKeys) {
+fn in_force(data: &pb::State) -> pb::ScriptKeys {
+    match setting(data) {
         setting if setting == "refuse" || is_collecting(data) => pb::ScriptKeys::Refuse,
         "report" => pb::ScriptKeys::Report,
         _ => pb::ScriptKeys::Off,
     }
 }
 
-/// Whether code without checks is refused once several groups have slots.
-#[must_use]
-pub fn refuses_unchecked_code(data: &pb::State) -> bool {
-    settings::text(data, Setting::ScriptKeys) == "refuse"
+/// Whether scripts can use keys of other servers, and nobody would hear of it.
+pub(crate) fn is_unseen(data: &pb::State) -> bool {
+    data.version == V6 && in_force(data) == pb::ScriptKeys::Off && groups_with_slots(data).len() > 1
 }
 
 /// Whether the checks may let a script use keys of other servers, so that they must keep it away
 /// from copies.
-#[must_use]
-pub fn guards_copies(data: &pb::State) -> bool {
-    data.version >= V6
-        && match settings::text(data, Setting::ScriptKeys) {
+pub(crate) fn guards_copies(data: &pb::State) -> bool {
+    data.version == V6
+        && match setting(data) {
             "report" => true,
             // Scripts may have written such keys before they were refused.
             "refuse" => may_have_misplaced(data),
@@ -57,8 +64,36 @@ pub fn guards_copies(data: &pb::State) -> bool {
         }
 }
 
+/// Tells proxies what to do with scripts.
+pub(super) fn adapt_topology(data: &pb::State, topology: &mut pb::Topology) {
+    let mut copies = copies(data);
+    for group in &mut topology.groups {
+        group.copies = copies.remove(&group.id).unwrap_or_default();
+    }
+    if let Some(rules) = &mut topology.rules {
+        (rules.script_keys, rules.collects_misplaced) =
+            (in_force(data).into(), is_collecting(data));
+    }
+}
+
+/// Records what scripts may have done so far.
+pub(super) fn enter_v7(data: &mut pb::State) {
+    if may_run_unchecked(data) && groups_with_slots(data).len() > 1 {
+        let is_off = setting(data) == "off";
+        let seen = data.requests_seen.get_or_insert_default();
+        seen.ran_unchecked = true;
+        seen.may_have_misplaced |= is_off;
+    }
+    for action in data.slots.iter_mut().filter_map(|slot| slot.action.as_mut()) {
+        (action.refuses_script_keys, action.guards_copies) = (false, false);
+    }
+    if let Some(change) = data.placement.as_mut().and_then(|placement| placement.change.as_mut()) {
+        (change.refuses_script_keys, change.guards_copies) = (false, false);
+    }
+}
+
 /// Where each group with slots has copies, or is about to get them, if [`guards_copies`] holds.
-pub(crate) fn copies(data: &pb::State) -> BTreeMap<u32, Vec<pb::Copies>> {
+fn copies(data: &pb::State) -> BTreeMap<u32, Vec<pb::Copies>> {
     if !guards_copies(data) {
         return BTreeMap::new();
     }
@@ -91,6 +126,9 @@ pub(crate) fn copies(data: &pb::State) -> BTreeMap<u32, Vec<pb::Copies>> {
 
 pub(crate) fn refuse(data: &mut pb::State, change: &pb::ScriptKeysRefuse) -> Result<(), Refusal> {
     let ended = || Refusal::new(Code::InvalidValue, "that move has ended: check its state");
+    Refusal::unless(data.version < V7, Code::UnsupportedVersion, || {
+        "scripts are always checked".into()
+    })?;
     if change.slots.is_empty() {
         let next = data.placement.as_mut().and_then(|placement| placement.change.as_mut());
         let next = next.ok_or_else(ended)?;
@@ -108,35 +146,4 @@ pub(crate) fn refuse(data: &mut pb::State, change: &pb::ScriptKeysRefuse) -> Res
         }
     }
     Ok(())
-}
-
-pub(crate) fn record(data: &mut pb::State, seen: &pb::RequestsSeen) -> Result<(), Refusal> {
-    let fits = seen.kinds.len() <= KINDS_MAX
-        && seen.kinds.iter().all(|kind| kind.cross_slot.len() <= KIND_BYTES_MAX);
-    Refusal::unless(fits, Code::LimitReached, || {
-        "the record of requests is too large: report it".into()
-    })?;
-    data.requests_seen = Some(seen.clone());
-    Ok(())
-}
-
-/// The stored kinds of requests, each with the hour in which it was last seen.
-pub fn recorded(data: &pb::State) -> impl Iterator<Item = (CrossSlot, u64)> {
-    let kinds = data.requests_seen.iter().flat_map(|seen| &seen.kinds);
-    kinds.filter_map(|kind| Some((CrossSlot::decode(&kind.cross_slot[..]).ok()?, kind.hour)))
-}
-
-/// Whether scripts have used keys on other servers than their owners, or could do so unseen.
-#[must_use]
-pub fn may_have_misplaced(data: &pb::State) -> bool {
-    let is_unseen = in_force(data) == pb::ScriptKeys::Off && groups_with_slots(data).len() > 1;
-    data.version >= V6 && is_unseen
-        || data.requests_seen.as_ref().is_some_and(|seen| seen.may_have_misplaced)
-}
-
-/// Whether a foreign key may be a script's only value: scripts have written such keys, or may
-/// write the first one at any moment.
-#[must_use]
-pub fn tolerates_misplaced(data: &pb::State) -> bool {
-    guards_copies(data) || may_have_misplaced(data)
 }
