@@ -476,9 +476,9 @@ table! { (Severity, Effect, Remedy);
         "{server} 拥有组 {group} 的数据，且可能是唯一的副本。\
          在该组的主节点恢复服务、且其数据丢失得到确认之前，不能清空它";
     ServerHasKeys { server, keys } Note None WipeServer
-        "{server} has {keys} keys, which would be lost: use another server, or save them first. --wipe then \
-         deletes them"
-        "{server} 有 {keys} 个键，使用它会丢失这些键：请改用其他服务器，或先保存。\
+        "{server} has {keys} keys, which would be lost: use another server, and copy them with `codis-admin \
+         import`; or save them first. --wipe then deletes them"
+        "{server} 有 {keys} 个键，使用它会丢失这些键：请改用其他服务器，并用 `codis-admin import` 复制这些键；或先保存。\
          之后 --wipe 会删除它们";
     ServerFollowsAnother { server, master } Note None WipeServer
         "{server} is a replica of {master}: if that has its keys, name it with --wipe to end that and delete them"
@@ -1214,8 +1214,12 @@ table! { (Severity, Effect, Remedy);
          slots. Compare them, and delete those that are outdated"
         "组 {group}（{server}）有 {count} 个键将无法被客户端找到，而其他组在相同槽位中也有键。请比较它们，并删除已过时的键";
     KeysNotCounted { group, reason } Note DataLoss None
-        "group {group} may have keys in these slots: {reason}"
-        "组 {group} 可能在这些槽位中有键：{reason}";
+        "group {group} may have keys in these slots: {reason}. Start that server, and try again"
+        "组 {group} 可能在这些槽位中有键：{reason}。请启动该服务器后重试";
+    RulesMayHideKeys {} Note DataLoss None
+        "Placement rules that were changed while all slots were offline have moved no keys: to undo such a change, \
+         take all slots offline first"
+        "在所有槽位离线期间修改的放置规则不会迁移任何键：若要撤销这样的修改，请先让所有槽位离线";
     PlanBreaksRequests { details } Note Errors ListPlacement
         "{details}"
         "{details}";

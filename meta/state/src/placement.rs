@@ -350,6 +350,17 @@ impl Placement {
         rules.into_iter().find_map(|rule| Some(rule.slot(key, &rule.find(key)?)))
     }
 
+    /// Whether a rule keeps a key together with those that a script may derive from it: it applies
+    /// to the key, or the key is the name of its namespace and has its slot.
+    #[must_use]
+    pub fn covers(&self, database: u32, key: &[u8]) -> bool {
+        let is_namespace = |separator: &u8| {
+            self.slot(database, &[key, &[*separator]].concat())
+                .is_some_and(|it| it == slots::slot(key))
+        };
+        self.slot(database, key).is_some() || kinds::SEPARATORS.iter().any(is_namespace)
+    }
+
     /// The slots that rules assign to keys with this name, in any database.
     pub fn slots_of_name<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = u16> + 'a {
         self.rules.iter().filter_map(|rule| Some(rule.slot(name, &rule.find(name)?)))

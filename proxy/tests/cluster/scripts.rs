@@ -325,11 +325,21 @@ fn a_script_that_one_redis_would_have_is_found() {
 }
 
 #[test]
-fn a_refusal_that_a_script_catches_is_still_reported() {
+fn a_call_fails_even_if_its_script_catches_the_refusal() {
     let bed = Bed::start(1);
     let (own, far) = (key_on(1, "shop:a"), key_on(2, "shop:b"));
-    let script = "redis.pcall('set', ARGV[1], 1) redis.pcall('set', ARGV[1], 1) return 7";
-    assert_eq!(bed.proxies[0].client().call(&["EVAL", script, "1", &own, &far]).integer(), 7);
+    for script in [
+        "redis.pcall('set', ARGV[1], 1) return redis.call('incr', KEYS[1])",
+        "pcall(redis.call, 'set', ARGV[1], 1) return redis.call('incr', KEYS[1])",
+        "pcall(function() redis.call('set', ARGV[1], 1) end) return 7",
+    ] {
+        let error = bed.proxies[0].client().call(&["EVAL", script, "1", &own, &far]).error();
+        assert!(
+            error.is_some_and(|it| it.contains(STRAY) && it.ends_with("--tag 'shop'")),
+            "{script}"
+        );
+    }
+    assert_eq!(bed.proxies[0].client().run("DBSIZE").integer(), 0);
     assert_eq!(bed.servers[0][0].client().call(&["EXISTS", &far]).integer(), 0);
     eventually("the rule is suggested", || bed.admin.run("placement suggest").contains("shop:*"));
 }

@@ -359,3 +359,12 @@ fn a_change_that_separates_keys_needs_consent_that_names_it() {
     bed.admin.run("placement remove --db 1 --allow-separation");
     assert!(client.run(&requests[0]).error().is_some_and(|it| it.starts_with("CROSSSLOT")));
 }
+
+#[test]
+fn a_rule_is_needed_by_a_script_whose_key_is_the_name_of_its_namespace() {
+    let bed = Bed::start(1);
+    bed.admin.run("placement add --keys Account:* --tag Account");
+    assert_eq!(deposit(&mut bed.proxies[0].client(), "Account", 7), Value::Integer(1));
+    eventually("it is reported", || bed.admin.run("--json proxy list").contains("\"eval\""));
+    assert!(bed.admin.refused("placement remove --keys Account:*").contains("EVAL \"Account\""));
+}

@@ -27,9 +27,12 @@ const LOOK_MIN: Duration = Duration::from_millis(5);
 /// The first and the last slot.
 const ALL_SLOTS: (u32, u32) = (0, 1023);
 
+/// What precedes the remedy for requests that moves would break.
+const BEFORE: &str = "before the moves";
+
 /// Requests that work now but would be refused after the moves, if there are any.
-fn parted(checked: &api::MovesChecked) -> Option<String> {
-    (!checked.refused.is_empty()).then(|| output::parted(checked))
+fn parted(checked: &api::MovesChecked, label: &str) -> Option<String> {
+    (!checked.refused.is_empty()).then(|| output::parted(&checked.refused, label))
 }
 
 /// Fails if the keys do not fit into some targets.
@@ -165,7 +168,7 @@ impl Session {
             None => format!("slots {beg} to {end} will move to group {gid}"),
         };
         let checked = self.check(&request).await?;
-        self.ask_before_moves(&checked, &what, consent)?;
+        self.ask_before_moves(&checked, [&what, BEFORE], consent)?;
         self.make_moves(request, checked.needs, &what, follow).await?;
         if !follow.wait {
             return Ok(());
@@ -186,7 +189,7 @@ impl Session {
     pub(super) fn ask_before_moves(
         &self,
         checked: &api::MovesChecked,
-        what: &str,
+        [what, label]: [&str; 2],
         consent: MoveConsent,
     ) -> Result<(), Failure> {
         output::memory(checked.memory.as_ref()).inspect(|table| self.output.said(table));
@@ -194,7 +197,7 @@ impl Session {
         for note in checked.room.iter().chain(&checked.notes) {
             self.output.said(&format!("note: {note}"));
         }
-        parted(checked).inspect(|requests| eprintln!("{requests}"));
+        parted(checked, label).inspect(|requests| eprintln!("{requests}"));
         let is_asked = confirm::accept(checked.needs(), consent)?;
         let is_told = self.output.is_for_people() && !checked.notes.is_empty() && !is_asked;
         if is_told && confirm::answer(what, consent.confirm)? == Answer::No {
@@ -220,7 +223,7 @@ impl Session {
             let moves = plan.moves.clone();
             let request = api::MigrateSlotsRequest { moves, drain_gid, ..Default::default() };
             let checked = self.check(&request).await?;
-            let parted = parted(&checked);
+            let parted = parted(&checked, BEFORE);
             needs.extend(checked.needs());
             plan.notes.extend(checked.room.into_iter().chain(checked.notes));
             let room = checked.capacity.into_iter().filter(|it| Code::RoomEnough.is_of(it));

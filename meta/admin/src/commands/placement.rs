@@ -268,7 +268,11 @@ impl Session {
         let request =
             api::EditPlacementRequest { call: None, remove: remove.clone(), add: add.clone() };
         let checked = self.client.call_for(PLAN_TIME, request, Api::check_placement).await?;
-        self.ask_before_moves(&checked, "keys will move to other groups", consent)?;
+        self.ask_before_moves(
+            &checked,
+            ["keys will move to other groups", "they need this rule"],
+            consent,
+        )?;
         let mut changed = self.edit_placement(remove.clone(), add.clone(), checked.needs).await?;
         if detach {
             return self.changed("the change of the rules is queued", &changed);

@@ -186,7 +186,10 @@ impl Moment {
         let is_chosen = self.is_chosen();
         let newer =
             self.check_newest((&catalogue, point.unix_ms()), if is_chosen { &[] } else { known })?;
-        if !is_chosen {
+        // The name of a continuous backup chooses no moment.
+        if !is_chosen
+            || self.at.is_none() && point.series.name.kind == codis_backup::Kind::Continuous
+        {
             self.refuse_after_flush(&Listed::of(&store, &catalogue).await, point.unix_ms())?;
         }
         let options = Options {

@@ -26,14 +26,14 @@ pub(crate) fn suggestions(found: &api::PlacementSuggestions) -> String {
     lines.join("\n")
 }
 
-/// The requests that moves would break, and how to avoid that.
-pub(crate) fn parted(found: &api::MovesChecked) -> String {
+/// The requests that a change would break, each with its remedy after `label`.
+pub(crate) fn parted(refused: &[api::PlacementSuggestion], label: &str) -> String {
     let first =
         "requests like these work now, but would be refused with their keys on several groups:";
     let mut lines = vec![first.to_owned()];
-    for one in &found.refused {
+    for one in refused {
         lines.extend(requests(one));
-        lines.push(format!("  before the moves: {}", one.remedy));
+        lines.push(format!("  {label}: {}", one.remedy));
     }
     lines.join("\n")
 }
@@ -103,7 +103,10 @@ mod tests {
         assert_eq!(lines[2], "  about 40 keys would move from group 1 to group 2");
         assert_eq!(lines[3], "note: b:1 does not answer: its keys are not included");
         let many = vec![request; 7];
-        let shown = parted(&api::MovesChecked { refused: vec![of(many)], ..Default::default() });
+        let shown = parted(
+            &(api::MovesChecked { refused: vec![of(many)], ..Default::default() }).refused,
+            "before the moves",
+        );
         assert!(shown.contains("and 2 more kinds of requests\n  before the moves: "), "{shown}");
     }
 }

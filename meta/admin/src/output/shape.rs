@@ -19,10 +19,7 @@ pub(crate) fn plan(plan: &api::ShapePlan) -> String {
     lines.extend(plan.survival.as_ref().map(|survival| format!("afterwards: {}", survival.text)));
     lines.extend(plan.problems.iter().map(|note| format!("note: {}", super::problem(note))));
     if !plan.refused.is_empty() {
-        lines.push(super::parted(&api::MovesChecked {
-            refused: plan.refused.clone(),
-            ..Default::default()
-        }));
+        lines.push(super::parted(&plan.refused, "before the moves"));
     }
     lines.join("\n")
 }

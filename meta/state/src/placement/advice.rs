@@ -109,10 +109,13 @@ pub fn slots_of(placement: &Placement, request: &CrossSlot) -> BTreeSet<u16> {
 }
 
 /// Whether rules put all these keys of a database in one slot. For a single key: whether a rule
-/// applies to it at all. An empty name stands for an unknown key, which needs a rule too.
+/// covers it at all. An empty name stands for an unknown key, which needs a rule too.
 #[must_use]
 pub fn joins<K: AsRef<[u8]>>(placement: &Placement, database: u32, keys: &[K]) -> bool {
-    let slot = |key: &K| match keys.len() == 1 || key.as_ref().is_empty() {
+    if let [only] = keys {
+        return placement.covers(database, only.as_ref());
+    }
+    let slot = |key: &K| match key.as_ref().is_empty() {
         true => placement.slot(database, key.as_ref()),
         false => Some(placement.place(database, key.as_ref())),
     };

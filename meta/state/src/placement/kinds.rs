@@ -8,8 +8,11 @@ use codis_proto::link::v1::{CrossSlot, ScriptDoubt};
 const PATTERN_BYTES_MAX: usize = 48;
 
 pub(super) fn is_separator(byte: u8) -> bool {
-    b":./|-_#".contains(&byte)
+    SEPARATORS.contains(&byte)
 }
+
+/// What separates the parts of a name.
+pub(super) const SEPARATORS: &[u8] = b":./|-_#";
 
 /// Whether a word is a number, a digest or a random token.
 fn is_id(word: &[u8]) -> bool {

@@ -118,7 +118,7 @@ local function __codis_refusal(name, kind, other)
   local text = 'Script attempted to access a non local key in a cluster node: '
     .. what .. quoted(is_glob and other or name) .. ' in database ' .. database
     .. ' is on another server than ' .. (first and quoted(first) or 'the script')
-  -- The code may catch the error, and the operator must still hear of it.
+  -- The code may catch the error, and the call must still fail.
   if state.mode == '!' then
     state.note = state.note or text
     return text
@@ -130,7 +130,7 @@ local function __codis_refusal(name, kind, other)
     if own and (known:sub(1, #own) == own or known == own:sub(1, -2)) then space = own end
   end
   state.space = not is_glob and not name:find('{', 1, true) and space
-  state.note = text
+  state.note = 'reported: ' .. text
 end
 
 --- find
@@ -309,15 +309,13 @@ end
 -- A loop would otherwise create a function for each call.
 local __codis_wrappers = {}
 
-local function __codis_function(call, protected)
+local function __codis_function(call)
   local wrapper = __codis_wrappers[call] or function(...)
     local text = __codis_command(...)
-    if not text then
-      if __codis_step[...] then return call(...) end
-      return __codis_without_reserved(call, ...)
-    end
-    if protected then return { err = 'ERR ' .. text } end
-    error(text, 2)
+    -- Also for redis.pcall: the code must not go on as if the key were missing.
+    if text then error(text, 2) end
+    if __codis_step[...] then return call(...) end
+    return __codis_without_reserved(call, ...)
   end
   if call then __codis_wrappers[call] = wrapper end
   return wrapper
@@ -325,7 +323,7 @@ end
 
 --- table
 local function __codis_table(api)
-  local checked = { call = __codis_function(api.call), pcall = __codis_function(api.pcall, true) }
+  local checked = { call = __codis_function(api.call), pcall = __codis_function(api.pcall) }
   for name, value in pairs(api) do checked[name] = checked[name] or value end
   return checked
 end

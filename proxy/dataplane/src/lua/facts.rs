@@ -67,7 +67,6 @@ pub(super) struct Variable<'a> {
 #[derive(Debug)]
 pub(super) struct Caller {
     pub(super) span: Range<usize>,
-    pub(super) is_protected: bool,
     /// It is used as a value, so its calls may be anywhere.
     pub(super) escapes: bool,
 }
@@ -77,8 +76,6 @@ pub(super) struct Caller {
 pub(super) struct Call<'a> {
     pub(super) callee: Expression<'a>,
     pub(super) arguments: Vec<Expression<'a>>,
-    /// It is made by Lua's `pcall`, which must catch the error of a check too.
-    pub(super) is_indirect: bool,
 }
 
 #[derive(Debug, Default)]
@@ -181,7 +178,7 @@ impl<'a> Facts<'a> {
                     self.registrars.extend((name == b"register_function").then_some(span));
                     return Value::Unknown;
                 }
-                self.callers.push(Caller { span, is_protected: name == b"pcall", escapes: true });
+                self.callers.push(Caller { span, escapes: true });
                 Value::Caller(self.callers.len() - 1)
             }
             _ => Value::Unknown,
@@ -215,11 +212,11 @@ impl<'a> Facts<'a> {
         let (result, call) = match (callee.value, first) {
             (Value::Global(b"pcall"), Value::Caller(_)) => {
                 let callee = arguments.remove(0);
-                (Value::Unknown, Some(Call { callee, arguments, is_indirect: true }))
+                (Value::Unknown, Some(Call { callee, arguments }))
             }
             (Value::Caller(_) | Value::Variable(_), _) => {
                 let result = Value::Result(self.calls.len());
-                (result, Some(Call { callee, arguments, is_indirect: false }))
+                (result, Some(Call { callee, arguments }))
             }
             (Value::Global(b"tonumber"), _) => (Value::Number, None),
             // It shifts the other arguments.

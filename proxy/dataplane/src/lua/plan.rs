@@ -19,9 +19,7 @@ pub(super) enum Check {
     /// All arguments of a call, because it is not known which of them are keys.
     Request,
     /// `redis.call` or `redis.pcall`, which is replaced by a function that checks each request.
-    Function {
-        is_protected: bool,
-    },
+    Function,
     /// `redis` or `server`, which is replaced by a table with such functions.
     Table,
     /// `redis.register_function`, which is replaced by one that registers a twin too.
@@ -56,7 +54,7 @@ pub(super) struct Plan {
 
 pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
     pass_arguments(&mut facts);
-    // Whether each variable is another name for a caller, and then whether that is protected.
+    // Whether each variable is another name for a caller, and then which one.
     let mut aliases = vec![None; facts.variables.len()];
     for (alias, variable) in aliases.iter_mut().zip(&facts.variables) {
         if let ([Value::Caller(mention)], 0) = (&variable.sources[..], variable.uses) {
@@ -68,9 +66,9 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
         Value::Variable(index) => aliases[index],
         _ => None,
     };
-    let calls = || facts.calls.iter().filter_map(|call| Some((call, caller_of(call)?)));
+    let calls = || facts.calls.iter().filter(|call| caller_of(call).is_some());
     // In another database, placement rules may put the same names elsewhere.
-    let selects = calls().any(|(call, _)| command_of(&call.arguments) == Some(ids::SELECT));
+    let selects = calls().any(|call| command_of(&call.arguments) == Some(ids::SELECT));
     let changes_keys = changes_keys(&facts);
     let trusts_keys = !selects && !changes_keys;
     let is_other_table = reached(&facts, |source| source != KEYS);
@@ -84,24 +82,22 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
         value => trusts_keys && is_key(value),
     };
     let (mut checks, mut names, mut names_only) = (Checks::new(), Vec::new(), true);
-    for (call, mention) in calls() {
+    for call in calls() {
         let of_arguments = of_arguments(&call.arguments, is_declared);
         names_only &= of_arguments.iter().all(|(_, check)| *check != Check::Request);
         let mut arguments = call.arguments.iter();
         for (span, _) in &of_arguments {
             names.extend(arguments.find(|it| it.span == *span).map(|it| it.value));
         }
-        let is_protected = facts.callers[mention].is_protected;
         // A single literal may have no parentheses around it.
         let is_bare = matches!(&call.arguments[..], [only] if !only.is_open);
         let is_of_all = command_of(&call.arguments).is_some_and(|id| OF_ALL_KEYS.contains(&id));
         // A computed command may be one of those too.
         let is_computed =
             !matches!(call.arguments.first().map(|it| it.value), Some(Value::Literal(_)));
-        let needs_function =
-            is_protected || call.is_indirect || is_bare || is_computed || facts.is_deep;
+        let needs_function = is_bare || is_computed || facts.is_deep;
         if is_of_all || !of_arguments.is_empty() && needs_function {
-            checks.push((call.callee.span.clone(), Check::Function { is_protected }));
+            checks.push((call.callee.span.clone(), Check::Function));
         } else {
             checks.extend(of_arguments);
         }
@@ -116,7 +112,7 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
     let (of_calls, room) = (checks.len(), upvalues::inserts(&facts));
     aliases.iter().flatten().for_each(|mention| facts.callers[*mention].escapes = false);
     for caller in facts.callers.into_iter().filter(|caller| caller.escapes) {
-        checks.push((caller.span, Check::Function { is_protected: caller.is_protected }));
+        checks.push((caller.span, Check::Function));
     }
     checks.extend(facts.tables.into_iter().flatten().map(|span| (span, Check::Table)));
     names_only &= checks.len() == of_calls;

@@ -9,6 +9,9 @@ use memchr::memmem::find;
 /// How the text begins. It is that of Redis Cluster.
 pub(crate) const START: &[u8] = b"Script attempted to access a non local key in a cluster node: ";
 
+/// What precedes the text in a wrapped result if the call was only watched.
+pub(crate) const REPORTED: &[u8] = b"reported: ";
+
 /// What follows the length of a wrapped result.
 const WRAPPED: &[u8] = b"\r\n+__codis_stray__ ";
 

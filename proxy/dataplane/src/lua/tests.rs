@@ -82,14 +82,13 @@ fn every_name_that_may_not_be_declared_is_checked() {
         "redis.call(@request('del', unpack(ARGV))) @function(redis.call)(unpack(ARGV))",
         "@function(redis.call)(ARGV[1], ARGV[2]) redis.call(@request('some.module', 'a'))",
         "redis.call(@request('zunion', ARGV[1], KEYS[1], 'b'))",
-        "redis.call('get', @open(@function(redis.pcall,true)('get', 'a')))",
-        "return pcall(@function(redis.call), 'del', ARGV[1])",
+        "redis.call('get', @open(redis.pcall('get', @key('a'))))",
+        "return pcall(redis.call, 'del', @key(ARGV[1]))",
         "local call = @function(redis.call) return {call}",
-        "local call = ARGV[1] and @function(redis.call) or @function(redis.pcall,true) call()",
+        "local call = ARGV[1] and @function(redis.call) or @function(redis.pcall) call()",
         "local r = @table(redis) return @table(server)[ARGV[1]]('get', 'a')",
     ] {
-        let script = expected.replace(",true)", ")");
-        assert_eq!(checked(&without_checks(&script)).as_deref(), Some(expected));
+        assert_eq!(checked(&without_checks(expected)).as_deref(), Some(expected));
     }
 }
 

@@ -240,8 +240,7 @@ impl Check {
             Self::OpenKey => ("__codis_open(", ")"),
             Self::Channel => ("__codis_channel(", ")"),
             Self::Request => ("__codis_request(", ")"),
-            Self::Function { is_protected: false } => ("__codis_function(", ")"),
-            Self::Function { is_protected: true } => ("__codis_function(", ",true)"),
+            Self::Function => ("__codis_function(", ")"),
             Self::Table => ("__codis_table(", ")"),
             Self::Registrar => ("__codis_register(", ")"),
         }
@@ -254,7 +253,7 @@ impl Check {
             Self::OpenKey => &["find", "open"],
             Self::Channel => &["find", "channel"],
             Self::Request => &["find", "command", "request"],
-            Self::Function { .. } => &["find", "command", "function"],
+            Self::Function => &["find", "command", "function"],
             Self::Table => &["find", "command", "function", "table"],
             Self::Registrar => &[],
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use codis_problems::{Problem, Reason, attach, consent, problem};
+use codis_problems::{Code, Problem, Reason, attach, consent, problem};
 use codis_proto::admin::v1::Harm;
 use codis_proto::meta::v1 as pb;
 use futures_util::future::join_all;
@@ -25,7 +25,10 @@ pub(super) async fn refuse(
     after: &[u32],
 ) -> Result<(), Status> {
     let Some(problem) = obstacle(serving, data, after).await else { return Ok(()) };
-    let text = format!("{}. {}", problem.text, consent::refusal(Harm::HiddenKeys).text);
+    let is_by_rules = data.has_served && Code::KeysNeedImport.is_of(&problem);
+    let more = is_by_rules.then(|| problem!(RulesMayHideKeys {}));
+    let all = [problem.clone()].into_iter().chain(more).chain([consent::refusal(Harm::HiddenKeys)]);
+    let text = Vec::from_iter(all.map(|it| it.text)).join(". ");
     Err(attach(groups::not_fit(serving, text), &problem))
 }
 

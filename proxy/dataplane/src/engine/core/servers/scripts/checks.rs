@@ -256,17 +256,21 @@ impl Core {
     /// Records a call that may compute the names of keys which only a rule keeps on its server.
     pub(super) fn note_if_joined(&mut self, call: ScriptCall<'_>, doubt: ScriptDoubt) {
         let key = neighbours(&self.routes.topology.placement, call).0.unwrap_or_default();
-        if self.routes.topology.placement.slot(call.database.into(), key).is_none() {
+        if hash_tag(key).is_some() && doubt == ScriptDoubt::None {
             return;
         }
         let known = call.digest.map(|digest| self.known_script(call, digest));
         let computes = known.is_none_or(|it| it.is_some_and(|it| it.analysis.marked.is_some()));
+        let placement = &self.routes.topology.placement;
+        if !computes && doubt == ScriptDoubt::None || !placement.covers(call.database.into(), key) {
+            return;
+        }
         let is_unchecked = doubt != ScriptDoubt::None;
         if is_unchecked && self.is_whole(call.database) && doubt != ScriptDoubt::UnknownText {
             // Only the leader knows whether a library just waits for its checks.
             let doubt = if call.digest.is_some() { doubt } else { ScriptDoubt::None };
             self.note_joined_script(call, key, doubt);
-        } else if !is_unchecked && computes && hash_tag(key).is_none() {
+        } else if !is_unchecked {
             self.note_joined_script(call, key, doubt);
         }
     }

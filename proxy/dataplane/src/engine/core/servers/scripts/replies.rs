@@ -95,11 +95,14 @@ impl Core {
     /// [`Core::reply_without_checks`] for the reply to one call.
     fn restored(&mut self, backend: BackendId, entry: &InFlight, reply: &[u8]) -> Option<Vec<u8>> {
         if let Some((line, result)) = stray::unwrapped(reply) {
-            if result.starts_with(b"-") && Stray::in_line(result).is_some() {
-                return self.restored(backend, entry, result);
-            }
             if let Some(stray) = self.stray_in(backend, entry, line) {
-                self.note_stray(entry, &stray, self.refuses_unchecked_code());
+                let is_refused = !line.starts_with(stray::REPORTED);
+                let advice = self.note_stray(entry, &stray, is_refused);
+                if is_refused {
+                    // The script has caught the error, so its result may be wrong.
+                    let text = line.trim_ascii_end();
+                    return Some([b"-ERR ", text, b"; ", advice.as_bytes(), b"\r\n"].concat());
+                }
             }
             return Some(match result {
                 [] => encode::null(self.backends[backend].protocol),
