@@ -218,7 +218,7 @@ keep_moving() {
     while [ -e "$folder/$setup.moving" ]; do
         slots=(--from-gid "$from" --to-gid "$to" --count 100)
         [ $# -gt 0 ] && slots=(--beg "$1" --end "$1" --gid "$to")
-        timeout 150 "$bins/codis-admin" slots migrate "${slots[@]}" --confirm --wait &
+        timeout 150 "$bins/codis-admin" slots migrate "${slots[@]}" --allow-separation --wait &
         wait $! || return
         echo "$setup move" >>"$folder/results"
         read -r from to <<<"$to $from"

@@ -339,6 +339,8 @@ fn a_call_fails_even_if_its_script_catches_the_refusal() {
             "{script}"
         );
     }
+    let leaves_it = "local ok = pcall(redis.call, 'del', ARGV[1]) return ok or ARGV[1]";
+    assert_eq!(bed.proxies[0].client().call(&["EVAL", leaves_it, "1", &own, &far]).text(), far);
     assert_eq!(bed.proxies[0].client().run("DBSIZE").integer(), 0);
     assert_eq!(bed.servers[0][0].client().call(&["EXISTS", &far]).integer(), 0);
     eventually("the rule is suggested", || bed.admin.run("placement suggest").contains("shop:*"));

@@ -425,6 +425,8 @@ fn by_default_a_transaction_spans_servers_only_if_it_reads_or_replaces_whole_key
         ("MULTI;GET @a;TTL @b;SORT @b ALPHA;DBSIZE;PUBLISH c m", true),
         ("WATCH @a;MULTI;GET @b", true),
         ("MULTI;SET @a 1 EX 100;MSET @b 1;EXPIRE @b 100;PUBLISH c m", true),
+        ("MULTI;STRLEN @a;DEL @a;GET @b;DEL @b", true),
+        ("MULTI;GET @a;DEL @b", false),
         ("MULTI;FLUSHDB;SETEX @a 100 1;UNLINK @b", true),
         ("MULTI;INCR @a;KEYS *;PUBLISH c m", true),
         ("MULTI;DECRBY @a 7;INCRBY @b 7", false),

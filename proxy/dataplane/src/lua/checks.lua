@@ -321,6 +321,18 @@ local function __codis_function(call)
   return wrapper
 end
 
+--- handled
+-- For a DEL whose failure the code handles. The code gets the refusal, and its call goes on.
+local function __codis_handled(call)
+  return function(...)
+    local note = __codis_state and __codis_state.note
+    local text = __codis_command(...)
+    if __codis_state then __codis_state.note = note end
+    if text then error(text, 2) end
+    return call(...)
+  end
+end
+
 --- table
 local function __codis_table(api)
   local checked = { call = __codis_function(api.call), pcall = __codis_function(api.pcall) }

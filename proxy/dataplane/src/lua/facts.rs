@@ -76,6 +76,8 @@ pub(super) struct Caller {
 pub(super) struct Call<'a> {
     pub(super) callee: Expression<'a>,
     pub(super) arguments: Vec<Expression<'a>>,
+    /// It is made by Lua's `pcall`, whose result is used.
+    pub(super) is_handled: bool,
 }
 
 #[derive(Debug, Default)]
@@ -212,11 +214,14 @@ impl<'a> Facts<'a> {
         let (result, call) = match (callee.value, first) {
             (Value::Global(b"pcall"), Value::Caller(_)) => {
                 let callee = arguments.remove(0);
-                (Value::Unknown, Some(Call { callee, arguments }))
+                (
+                    Value::Result(self.calls.len()),
+                    Some(Call { callee, arguments, is_handled: true }),
+                )
             }
             (Value::Caller(_) | Value::Variable(_), _) => {
                 let result = Value::Result(self.calls.len());
-                (result, Some(Call { callee, arguments }))
+                (result, Some(Call { callee, arguments, is_handled: false }))
             }
             (Value::Global(b"tonumber"), _) => (Value::Number, None),
             // It shifts the other arguments.

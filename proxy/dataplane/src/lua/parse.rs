@@ -279,6 +279,9 @@ impl<'a> Parser<'a> {
     fn call_or_assignment(&mut self) -> Option<()> {
         let targets = self.list(Self::suffixed)?;
         if !self.accept("=")? {
+            if let Value::Result(call) = targets[0].value {
+                self.facts.calls[call].is_handled = false;
+            }
             return matches!(&targets[..], [call] if call.is_open).then_some(());
         }
         let values = self.list(Self::expression)?;

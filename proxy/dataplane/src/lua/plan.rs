@@ -20,6 +20,9 @@ pub(super) enum Check {
     Request,
     /// `redis.call` or `redis.pcall`, which is replaced by a function that checks each request.
     Function,
+    /// The same for a DEL whose failure the code handles. Nothing but a key of another server makes
+    /// DEL fail, so that code is written for a cluster, as that of Symfony's cache is.
+    Handled,
     /// `redis` or `server`, which is replaced by a table with such functions.
     Table,
     /// `redis.register_function`, which is replaced by one that registers a twin too.
@@ -96,7 +99,10 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
         let is_computed =
             !matches!(call.arguments.first().map(|it| it.value), Some(Value::Literal(_)));
         let needs_function = is_bare || is_computed || facts.is_deep;
-        if is_of_all || !of_arguments.is_empty() && needs_function {
+        let is_handled = call.is_handled && command_of(&call.arguments) == Some(ids::DEL);
+        if is_handled && !of_arguments.is_empty() {
+            checks.push((call.callee.span.clone(), Check::Handled));
+        } else if is_of_all || !of_arguments.is_empty() && needs_function {
             checks.push((call.callee.span.clone(), Check::Function));
         } else {
             checks.extend(of_arguments);
@@ -104,7 +110,8 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
     }
     let is_counter = |index: usize| {
         let call = &facts.calls[index];
-        caller_of(call).and(command_of(&call.arguments)).is_some_and(|id| COUNTERS.contains(&id))
+        let command = caller_of(call).and(command_of(&call.arguments));
+        !call.is_handled && command.is_some_and(|id| COUNTERS.contains(&id))
     };
     let is_key = |value: Value<'a>| trusts_keys && is_key(value);
     let origins =

@@ -53,12 +53,12 @@ fn key_steps() -> String {
 static SECRET: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
 
 /// What a loader passes to its code.
-const NAMES: &str =
-    "__codis_key,__codis_open,__codis_channel,__codis_request,__codis_function,__codis_table";
+const NAMES: &str = "__codis_key,__codis_open,__codis_channel,__codis_request,__codis_function,\
+                     __codis_handled,__codis_table";
 
 /// The parts that define these.
-const PARTS_OF_NAMES: [&str; 8] =
-    ["find", "key", "open", "channel", "command", "request", "function", "table"];
+const PARTS_OF_NAMES: [&str; 9] =
+    ["find", "key", "open", "channel", "command", "request", "function", "handled", "table"];
 
 /// A client's script in which the doubtful expressions call checks.
 #[derive(Debug)]
@@ -241,6 +241,7 @@ impl Check {
             Self::Channel => ("__codis_channel(", ")"),
             Self::Request => ("__codis_request(", ")"),
             Self::Function => ("__codis_function(", ")"),
+            Self::Handled => ("__codis_handled(", ")"),
             Self::Table => ("__codis_table(", ")"),
             Self::Registrar => ("__codis_register(", ")"),
         }
@@ -254,6 +255,7 @@ impl Check {
             Self::Channel => &["find", "channel"],
             Self::Request => &["find", "command", "request"],
             Self::Function => &["find", "command", "function"],
+            Self::Handled => &["find", "command", "handled"],
             Self::Table => &["find", "command", "function", "table"],
             Self::Registrar => &[],
         }

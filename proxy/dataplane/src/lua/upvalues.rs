@@ -9,7 +9,7 @@ use super::text::Insert;
 use std::collections::BTreeSet;
 
 /// How many upvalues leave room for all checks.
-pub(super) const UPVALUES_MAX: usize = 53;
+pub(super) const UPVALUES_MAX: usize = 52;
 
 /// The statement that declares a local.
 #[derive(Debug, Clone, Copy)]

@@ -13,6 +13,7 @@ use crate::engine::core::{Core, Location};
 use crate::ids::SessionId;
 use crate::resp::Request;
 use crate::slots;
+use ahash::AHashSet;
 
 /// Why a transaction is refused under the default setting, and the cure for batches.
 pub(super) const NOT_ATOMIC: &str = "the transaction could not be atomic (if it is only a batch, \
@@ -69,17 +70,38 @@ impl Transaction {
             config::Transactions::Split => true,
             config::Transactions::Strict => false,
             config::Transactions::Auto => {
-                let (mut only_reads, mut only_replaces) = (true, !watches);
+                let (mut only_reads, mut only_replaces, mut has_read) = (true, !watches, false);
                 self.each(|item| match item {
                     Item::Request(id, request, _) if counts(id) => {
-                        only_reads &= !writes(id, request);
-                        only_replaces &= replaces(id, request);
+                        let is_write = writes(id, request);
+                        only_reads &= !is_write;
+                        only_replaces &= !is_write || replaces(id, request);
+                        has_read |= !is_write;
                     }
                     Item::Request(..) | Item::Select(_) => {}
                 });
-                only_reads || only_replaces
+                only_reads || only_replaces && (!has_read || self.deletes_what_it_reads())
             }
         }
+    }
+
+    /// Whether it reads only keys that it deletes, as if DEL told what each key has held.
+    #[cold]
+    fn deletes_what_it_reads(&self) -> bool {
+        let (mut read, mut places) = (AHashSet::new(), Vec::new());
+        self.each(|item| {
+            let Item::Request(id, request, database) = item else { return };
+            places.clear();
+            let _ = command::keys(id, request, &mut places);
+            for key in places.iter().map(|at| (database, request.arg(*at as usize).to_vec())) {
+                match id {
+                    ids::DEL | ids::UNLINK => _ = read.remove(&key),
+                    _ if !writes(id, request) => _ = read.insert(key),
+                    _ => {}
+                }
+            }
+        });
+        read.is_empty()
     }
 
     /// The first request that needs every server, if the transaction may not span them.
@@ -156,7 +178,13 @@ impl Transactions {
                 let (known, one, _) =
                     first.get_or_insert_with(|| (slot, name.to_vec(), (id, database)));
                 let found = if *known == slot { &mut joined } else { &mut apart };
-                if found.is_none() && (*known != slot || slots::slot(one) != slots::slot(name)) {
+                // A rule for the least similar pair has the other keys too.
+                let similarity =
+                    |other: &[u8]| one.iter().zip(other).take_while(|(a, b)| a == b).count();
+                let is_better = |(_, other): &(_, Vec<u8>)| similarity(name) < similarity(other);
+                if found.as_ref().is_none_or(is_better)
+                    && (*known != slot || slots::slot(one) != slots::slot(name))
+                {
                     *found = Some(((id, database), name.to_vec()));
                 }
             }
