@@ -164,7 +164,7 @@ fn after_a_flushall_the_list_names_the_time_that_restores_all_data() {
     let (from, before) = (from(&url), flush["before"].as_str().expect("a time"));
     assert_eq!(exported(&bed.admin, &format!("{from} --at \"{at_first}\"")), early);
     let refusal = bed.admin.refused(&format!("backup restore {from} --exact --confirm"));
-    let listed = bed.admin.run(&format!("backup list {from}"));
+    let listed = bed.admin.run(&format!("backup list --from {url}"));
     let name = listed.split_whitespace().find(|it| it.ends_with("-continuous")).expect("its name");
     let named = bed.admin.refused(&format!("backup restore {from} --name {name} --confirm"));
     assert!(named.contains("Choose a moment"), "{named}");
