@@ -45,7 +45,7 @@ fn both(client: &mut Client) -> Value {
 fn keys_move_to_where_rules_place_them_and_back_while_clients_use_them() {
     let bed = Bed::start(1);
     // The default rules of a new product.
-    bed.admin.run("placement remove --all");
+    bed.admin.run("placement remove --all --allow-separation");
     let mut client = bed.proxies[0].client();
     for (database, key) in keys() {
         select(&mut client, database);

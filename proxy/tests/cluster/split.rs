@@ -150,9 +150,10 @@ fn a_stored_rule_per_queue_stays_until_the_advice_replaces_it() {
     let queues = [1, 2].map(|gid| key_on(gid, "bull") + ":wait");
     let flow = ["EVAL", "return redis.call('incr', ARGV[1])", "1", &queues[0], &queues[1]];
     assert_eq!(client.call(&flow).integer(), 1);
-    bed.admin.run("placement add --keys bull:<queue>:* --tag bull:<queue> --replace");
+    bed.admin
+        .run("placement add --keys bull:<queue>:* --tag bull:<queue> --replace --allow-separation");
     // That has not removed the wider rule.
-    bed.admin.run("placement remove --keys bull:*");
+    bed.admin.run("placement remove --keys bull:* --allow-separation");
     bed.admin.run("placement add --program bullmq");
     assert!(is_refused(&client.call(&flow)));
     let said = bed.admin.run("placement add --keys bull:* --tag bull");
@@ -231,7 +232,7 @@ fn old_copies_of_a_rule_that_return_are_not_taken_for_misplaced_keys() {
     let key = key_on(1, "shop");
     let rule = format!("placement add --keys shop:* --tag {}", key_on(2, "tag"));
     let bed = with_returned_copy(&key, &rule);
-    bed.admin.run("placement remove --keys shop:* --detach");
+    bed.admin.run("placement remove --keys shop:* --detach --allow-separation");
     await_rule_in_doubt(&bed);
     assert_eq!(bed.servers[0][0].client().call(&["DEL", &key]).integer(), 1);
     eventually("it goes on", || json(&bed.admin, "placement list")["change"].is_null());

@@ -84,7 +84,7 @@ fn keys_are_listed_in_transactions_and_scripts_as_on_one_redis() {
         masters.iter().for_each(|it| drop(it.client().run("ACL SETUSER default +dump")));
     }
     client.pipeline(&["FLUSHDB", "MSET a 1 b 2 c 3 d 4", "MULTI", "DBSIZE"]);
-    bed.admin.run("placement remove --db 0");
+    bed.admin.run("placement remove --db 0 --allow-separation");
     let exec = client.run("EXEC");
     assert!(matches!(exec.items(), [Value::Integer(_)]), "{exec:?}");
 }

@@ -17,7 +17,7 @@ fn keys_that_the_moment_did_not_have_are_counted_and_deleted_only_with_exact() {
     fill(&mut client);
     let expected = content(&mut client);
     let made = json(&bed.admin, &format!("backup create --to {url} --wait"));
-    bed.admin.run("placement remove --all --confirm");
+    bed.admin.run("placement remove --all --confirm --allow-separation");
     write(&mut client, &["FLUSHALL", "SET s:1 later", "SET new:1 v", "SET other v"]);
     write(&mut client, &["SELECT 2", "SET new:2 v", "SELECT 0"]);
     let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
