@@ -54,6 +54,15 @@ pub(crate) fn accept(
     open.iter().try_for_each(|(_, what)| ask(what, false)).map(|()| !open.is_empty())
 }
 
+/// What a call allows: the accepted `needs` of its check, and all harms with a flag. The leader may
+/// hear of another request between the check and the call.
+pub(crate) fn allows(mut needs: Vec<i32>, MoveConsent { allow, .. }: MoveConsent) -> Vec<i32> {
+    needs.extend(allow.eviction.then_some(i32::from(Harm::Eviction)));
+    needs.extend(allow.separation.then_some(i32::from(Harm::Separation)));
+    needs.extend(allow.module_loss.then_some(i32::from(Harm::ModuleLoss)));
+    needs
+}
+
 fn has_terminal() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }

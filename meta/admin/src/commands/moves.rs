@@ -169,7 +169,7 @@ impl Session {
         };
         let checked = self.check(&request).await?;
         self.ask_before_moves(&checked, [&what, BEFORE], consent)?;
-        self.make_moves(request, checked.needs, &what, follow).await?;
+        self.make_moves(request, confirm::allows(checked.needs, consent), &what, follow).await?;
         if !follow.wait {
             return Ok(());
         }
@@ -289,7 +289,7 @@ impl Session {
         } else if assigned > 0 {
             self.output.said(&output::changed(&what, &changed));
         }
-        let allows = needs.into_iter().map(i32::from).collect();
+        let allows = confirm::allows(needs.into_iter().map(i32::from).collect(), consent);
         self.make_moves(request, allows, &format!("{slots} will move"), follow).await?;
         if !follow.wait {
             return Ok(());

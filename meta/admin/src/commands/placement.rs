@@ -273,7 +273,8 @@ impl Session {
             ["keys will move to other groups", "they need this rule"],
             consent,
         )?;
-        let mut changed = self.edit_placement(remove.clone(), add.clone(), checked.needs).await?;
+        let allows = confirm::allows(checked.needs, consent);
+        let mut changed = self.edit_placement(remove.clone(), add.clone(), allows).await?;
         if detach {
             return self.changed("the change of the rules is queued", &changed);
         }
