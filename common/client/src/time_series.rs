@@ -1,4 +1,4 @@
-//! The compaction rules of RedisTimeSeries, which DUMP and RESTORE leave out.
+//! The compaction rules of RedisTimeSeries, which DUMP leaves out.
 
 use crate::Value;
 

@@ -6,7 +6,7 @@ use crate::large;
 use crate::wire::Pipeline;
 use crate::write::Item;
 use crate::{ImportError, Result};
-use codis_client::Value;
+use codis_client::{Value, time_series};
 use codis_replication::value::{Digest, Digester};
 use codis_replication::{Kind, payload};
 
@@ -133,6 +133,10 @@ impl Wanted {
         now_ms().saturating_add_signed(self.skew_ms)
     }
 
+    fn has_rule(&self) -> bool {
+        self.digest.is_some_and(|digest| digest.has_rule == Some(true))
+    }
+
     /// How the target's value differs.
     fn other_value(&self, theirs: Option<Digest>) -> Option<&'static str> {
         let counted =
@@ -144,6 +148,14 @@ impl Wanted {
                 if ours == Digest { field_times: ours.field_times, ..theirs } =>
             {
                 Some("has fields that expire at another time in the target")
+            }
+            (Some(ours), Some(theirs))
+                if self.has_rule() && ours == Digest { has_rule: ours.has_rule, ..theirs } =>
+            {
+                Some(
+                    "has no compaction rule in the target: keep both time series on one server, \
+                     and run TS.CREATERULE",
+                )
             }
             _ => Some("has another value in the target"),
         }
@@ -182,6 +194,10 @@ pub(crate) async fn compare(
         if key.expires_at_ms.is_some() {
             questions.add(&[b"PEXPIRETIME", &key.name]);
         }
+        // It also removes a rule whose other time series is not on the same server.
+        if key.has_rule() {
+            questions.add(&[b"TS.INFO", &key.name]);
+        }
     }
     let mut replies = lane.ask(database, &questions).await?.into_iter();
     let mut next = || replies.next().unwrap_or(Value::Nil);
@@ -189,6 +205,7 @@ pub(crate) async fn compare(
     for key in keys {
         let (dumped, left_ms) = (ImportError::of_target(next())?, ImportError::of_target(next())?);
         let at_ms = key.expires_at_ms.and_then(|_| next().integer());
+        let has_rule = key.has_rule().then(|| time_series::has_rule(next()));
         let how = match left_ms.integer() {
             Some(-2) | None => (!key.may_be_gone()).then_some("is missing in the target"),
             // It has expired a moment earlier in the source.
@@ -206,7 +223,11 @@ pub(crate) async fn compare(
                     None => dumped.bytes().and_then(payload::open).map(|(kind, value)| {
                         let mut digester = Digester::new(kind, key.horizon_ms);
                         digester.feed(value);
-                        digester.finish()
+                        let digest = digester.finish();
+                        Digest {
+                            has_rule: digest.has_rule.and(has_rule.or(digest.has_rule)),
+                            ..digest
+                        }
                     }),
                 };
                 // A large key may have expired while it was read.

@@ -105,13 +105,6 @@ impl Live {
         let target = target.map_err(|error| ImportError::Target(error.to_string()))?;
         let mut origin = target.connect(&self.server).await.map_err(|why| self.failed(why))?;
         origin.source = self.source.clone();
-        if let Some(key) = origin.series_with_rule(|key| self.shared.scope.takes(key)).await? {
-            self.shared.progress.trouble(format!(
-                "time series such as '{}' have compaction rules, which are not copied: create them \
-                 again with TS.CREATERULE",
-                key.escape_ascii()
-            ));
-        }
         if self.shared.written.get().is_some() {
             return scan::run(self, origin).await;
         }

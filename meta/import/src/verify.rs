@@ -290,7 +290,8 @@ impl<'a> Verifier<'a> {
             let copies = self.origins[source].copy(database, &mut keys).await?;
             let wanted = copies.iter().map(|copy| Wanted::of(&copy.item).with_skew(copy.skew_ms));
             // A link does not bring the counts of deliveries, and a new copy does.
-            let wanted = Vec::from_iter(wanted.map(|key| key.with_deliveries(self.repairs)));
+            let mut wanted = Vec::from_iter(wanted.map(|key| key.with_deliveries(self.repairs)));
+            self.origins[source].add_rules(database, &mut wanted).await?;
             self.bytes += wanted.iter().map(|key| key.bytes).sum::<usize>();
             if counts {
                 self.compared.add(&wanted);

@@ -30,7 +30,7 @@ pub struct Kind {
 pub struct ModuleName([u8; 9]);
 
 impl ModuleName {
-    pub(super) fn from_id(id: u64) -> Self {
+    pub(crate) fn from_id(id: u64) -> Self {
         const LETTERS: &[u8; 64] =
             b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         // The ten other bits are the version of the type's encoding.

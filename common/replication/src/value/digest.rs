@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
-use super::{Collection, Decoder, Element};
+use super::{Collection, Decoder, Element, module};
 use crate::payload;
 use crate::rdb::parts::Parts;
 use crate::rdb::{Damage, Flavour, Kind};
@@ -21,11 +21,13 @@ pub struct Digest {
     pub field_times: u64,
     /// A hash of a stream's consumers, and of how often they got each entry. Replicas miss some.
     pub deliveries: u64,
-    /// The contents are unknown, as those of a module's value. So the hash covers its parts.
-    pub is_opaque: bool,
+    /// For a time series: whether its bytes show it as the source or result of a compaction rule.
+    pub has_rule: Option<bool>,
+    /// The value could not be read.
+    pub is_damaged: bool,
 }
 
-fn hash(value: impl Hash) -> u64 {
+pub(super) fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
@@ -36,6 +38,10 @@ impl Digest {
     #[must_use]
     pub fn of_empty(collection: Collection) -> Self {
         Self { collection: Some(collection), ..Self::default() }
+    }
+
+    pub(super) fn of_contents(contents: impl Hash) -> Self {
+        Self { contents: hash(contents), ..Self::default() }
     }
 
     /// Adds the next element, unless it expires by `horizon_ms`. One side of a comparison may have
@@ -92,93 +98,59 @@ impl Digester {
         }
     }
 
-    /// The digest of the whole value. That of a damaged one equals no other.
+    /// The digest of the whole value.
     #[must_use]
     pub fn finish(self) -> Digest {
         if let Some(decoder) = &self.decoder {
-            return Digest { is_opaque: !decoder.is_at_end(), ..self.digest };
+            return Digest { is_damaged: !decoder.is_at_end(), ..self.digest };
         }
-        let mut text = Vec::new();
-        let (mut stream, mut deliveries) = (DefaultHasher::new(), 0_u64);
-        let known = if payload::text(self.kind, &self.whole, &mut text) {
-            // A HyperLogLog caches its count when it is read.
-            if let Some(cache) = text.starts_with(b"HYLL").then(|| text.get_mut(8..16)).flatten() {
-                cache.fill(0);
-            }
-            Some(hash(("string", text)))
-        } else {
-            let visited = visit_stream(
-                self.kind,
-                &self.whole,
-                |part| part.hash(&mut stream),
-                |part| deliveries = hash((deliveries, part)),
-            );
-            visited.map(|()| stream.finish()).or_else(|| vector_set(self.kind, &self.whole))
-        };
-        let contents = known.or_else(|| parts_of(self.kind, &self.whole).ok());
-        let contents = contents.unwrap_or_else(|| hash((self.kind.code, &self.whole)));
-        Digest { contents, deliveries, is_opaque: known.is_none(), ..self.digest }
+        let (kind, value) = (self.kind, &self.whole[..]);
+        let known = [string, stream, module::digest, array].iter().find_map(|of| of(kind, value));
+        known.unwrap_or_else(|| Digest {
+            is_damaged: true,
+            ..Digest::of_contents((kind.code, value))
+        })
     }
 }
 
-/// The hash of the parts of a module's value or an array, whether or not they are compressed.
-fn parts_of(kind: Kind, value: &[u8]) -> Result<u64, Damage> {
-    const OTHER: Damage = Damage("a module's value or an array");
-    let (mut parts, mut all) = (Parts::new(value), DefaultHasher::new());
-    // The type of a module, or the length of an array.
-    let first = parts.number()?;
-    match (kind.code, kind.flavour) {
-        (7, _) => loop {
+fn string(kind: Kind, value: &[u8]) -> Option<Digest> {
+    let mut text = Vec::new();
+    payload::text(kind, value, &mut text).then_some(())?;
+    // A HyperLogLog caches its count when it is read.
+    if let Some(cache) = text.starts_with(b"HYLL").then(|| text.get_mut(8..16)).flatten() {
+        cache.fill(0);
+    }
+    Some(Digest::of_contents(("string", text)))
+}
+
+fn stream(kind: Kind, value: &[u8]) -> Option<Digest> {
+    let (mut contents, mut deliveries) = (DefaultHasher::new(), 0_u64);
+    visit_stream(
+        kind,
+        value,
+        |part| part.hash(&mut contents),
+        |part| deliveries = hash((deliveries, part)),
+    )?;
+    Some(Digest { contents: contents.finish(), deliveries, ..Digest::default() })
+}
+
+/// The parts of an array, whether or not they are compressed.
+fn array(kind: Kind, value: &[u8]) -> Option<Digest> {
+    let parts = || -> Result<u64, Damage> {
+        let (mut parts, mut all) = (Parts::new(value), DefaultHasher::new());
+        let len = parts.number()?;
+        for _ in 0..parts.number()? {
+            parts.number()?.hash(&mut all);
+        }
+        for _ in 0..len {
+            parts.number()?.hash(&mut all);
             match parts.number()? {
-                0 => break,
-                1 | 2 => parts.number()?.hash(&mut all),
-                code @ (3 | 4) => parts.take(4 * (code - 2))?.hash(&mut all),
-                5 => parts.text()?.hash(&mut all),
-                _ => return Err(OTHER),
-            }
-        },
-        (28, Flavour::Redis) => {
-            for _ in 0..parts.number()? {
-                parts.number()?.hash(&mut all);
-            }
-            for _ in 0..first {
-                parts.number()?.hash(&mut all);
-                match parts.number()? {
-                    code @ (1 | 2) => (code, parts.take(8)?).hash(&mut all),
-                    _ => parts.text()?.hash(&mut all),
-                }
+                code @ (1 | 2) => (code, parts.take(8)?).hash(&mut all),
+                _ => parts.text()?.hash(&mut all),
             }
         }
-        _ => return Err(OTHER),
-    }
-    Ok(hash((kind.code, first, all.finish())))
-}
-
-/// The hash of a vector set's elements, with their attributes and vectors. Loading changes the
-/// order of elements and links, and each server that runs VADD chooses the links at random.
-fn vector_set(kind: Kind, value: &[u8]) -> Option<u64> {
-    /// The nine letters of the module's type, without its version.
-    const NAME: u64 = 0xbde7_2da2_bb1e_b400 >> 10;
-    const HAS_PROJECTION: u64 = 1;
-    let mut parts = Parts::new(value);
-    (kind.code == 7 && parts.number().ok()? >> 10 == NAME).then_some(())?;
-    // Each field follows the number of its type, and 0 ends them. A string counts by its hash.
-    let mut fields: Vec<(bool, u64)> = Vec::new();
-    loop {
-        fields.push(match parts.number().ok()? {
-            0 => break,
-            2 => (false, parts.number().ok()?),
-            5 => (true, hash(parts.text().ok()?)),
-            _ => return None,
-        });
-    }
-    let (_, flags) = fields.get(3)?;
-    let (header, rest) =
-        fields.split_at_checked(if flags & HAS_PROJECTION == 0 { 4 } else { 6 })?;
-    // An element has some strings, numbers for its links, and one for the scale of its vector.
-    let elements = rest.chunk_by(|(is_text, _), (next_is_text, _)| *is_text || !next_is_text);
-    let without_links = |element: &[(bool, u64)]| {
-        hash((&element[..element.partition_point(|(is_text, _)| *is_text)], element.last()))
+        Ok(all.finish())
     };
-    Some(elements.map(without_links).fold(hash(header), u64::wrapping_add))
+    let is_array = kind == Kind { code: 28, flavour: Flavour::Redis };
+    is_array.then(parts)?.ok().map(|parts| Digest::of_contents(("array", parts)))
 }

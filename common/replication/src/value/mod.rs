@@ -7,6 +7,7 @@
 mod collection;
 mod digest;
 pub(crate) mod listpack;
+mod module;
 mod ziplist;
 
 #[cfg(test)]

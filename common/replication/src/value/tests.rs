@@ -1,5 +1,5 @@
 use super::*;
-use crate::payload;
+use crate::{Event, RdbReader, payload};
 use std::collections::BTreeMap;
 
 /// The answers of servers to `DUMP`, for the same commands (`testdata/make.py`).
@@ -38,7 +38,7 @@ fn the_same_contents_have_the_same_digest_in_every_release() {
     let mut first = BTreeMap::new();
     for (dump, piece) in DUMPS.into_iter().flat_map(|dump| [(dump, 1), (dump, usize::MAX)]) {
         for (key, digest) in digests(dump, piece) {
-            assert!(!digest.is_opaque, "{key}");
+            assert!(!digest.is_damaged, "{key}");
             // Older releases have refused the times of these fields.
             if key.starts_with("0 fields:") && digest.field_times == 0 {
                 continue;
@@ -77,7 +77,7 @@ fn digest_of(code: u8, value: &[u8]) -> Digest {
 fn a_zipmap_equals_the_hash_that_a_server_makes_of_it() {
     let zipmap = b"\x0e\x02\x01a\x01\x02xZZ\x01b\x01\x00y\xff";
     assert_eq!(digest_of(9, zipmap), digest_of(4, b"\x02\x01b\x01y\x01a\x01x"));
-    assert!(digest_of(9, &zipmap[..10]).is_opaque);
+    assert!(digest_of(9, &zipmap[..10]).is_damaged);
 }
 
 #[test]
@@ -89,4 +89,33 @@ fn compression_does_not_count_in_modules_and_arrays() {
         assert_eq!(of(plain), of(packed));
         assert_ne!(of(plain), of(b"\x09aaaaaaaab"));
     }
+}
+
+/// The files are from RedisTimeSeries 8.2. `raw` has a label, and a compaction rule for each of
+/// `sums`, which is not compressed, and `averages`. `plain` has no rule.
+#[test]
+fn a_time_series_of_a_snapshot_equals_its_dump_except_for_its_rules() {
+    let dumps = include_str!("../../testdata/time-series.dump");
+    let dumped = digests(dumps, 1);
+    let mut reader = RdbReader::new();
+    reader.feed(include_bytes!("../../testdata/time-series.rdb"));
+    let (mut name, mut saved) = (String::new(), BTreeMap::<_, Vec<u8>>::new());
+    while let Some(event) =
+        reader.next().expect("a snapshot").filter(|it| !matches!(it, Event::End))
+    {
+        match event {
+            Event::Key(key) => name = format!("0 {}", key.name.escape_ascii()),
+            Event::Value { bytes, .. } => saved.entry(name.clone()).or_default().extend(bytes),
+            _ => {}
+        }
+    }
+    assert_eq!(saved.len(), 4);
+    for (name, value) in saved {
+        assert_eq!(dumped[&name].has_rule, Some(false), "{name}");
+        let has_rule = Some(name != "0 plain");
+        assert_eq!(digest_of(7, &value), Digest { has_rule, ..dumped[&name] }, "{name}");
+    }
+    // The first sample of `raw` is 1.5, and is in the header of its first chunk.
+    let changed = dumps.replace("3ff8000000000000", "3ff9000000000000");
+    assert_ne!(digests(&changed, 1)["0 raw"], dumped["0 raw"]);
 }

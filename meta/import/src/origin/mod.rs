@@ -1,7 +1,6 @@
 //! Asks a source for what its stream does not contain: the positions of keys in commands, and the
 //! current value of a key.
 
-mod time_series;
 mod values;
 
 use crate::commands::Commands;

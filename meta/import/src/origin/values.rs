@@ -2,12 +2,13 @@
 
 use super::{NO_OFFSET, Origin};
 use crate::cluster::is_redirect;
+use crate::compare::Wanted;
 use crate::expiry::now_ms;
 use crate::lane::Replies;
 use crate::wire::{Pipeline, good};
 use crate::write::Item;
 use crate::{ImportError, Result};
-use codis_client::Value;
+use codis_client::{Value, time_series};
 use codis_conventions::info::Replication;
 use std::io;
 
@@ -102,6 +103,27 @@ impl Origin {
             copies.extend(read.map_err(|why| self.failed(why))?);
         }
         Ok(copies)
+    }
+
+    /// Adds the compaction rules to those of these keys that are time series. DUMP leaves them out.
+    pub(crate) async fn add_rules(&mut self, database: u64, keys: &mut [Wanted]) -> Result<()> {
+        let (mut questions, mut series) = (Pipeline::default(), Vec::new());
+        for Wanted { name, digest, .. } in keys {
+            if let Some(has_rule) = digest.as_mut().and_then(|it| it.has_rule.as_mut()) {
+                questions.add(&[b"TS.INFO", name]);
+                series.push(has_rule);
+            }
+        }
+        if series.is_empty() {
+            return Ok(());
+        }
+        for (has_rule, info) in series.into_iter().zip(self.ask(database, &questions).await?) {
+            *has_rule = match info {
+                Value::Error(why) if why.starts_with("NOPERM") => return Err(self.failed(why)),
+                info => time_series::has_rule(info),
+            };
+        }
+        Ok(())
     }
 
     /// Sends requests that read values.
