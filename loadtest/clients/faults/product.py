@@ -136,7 +136,7 @@ class Product:
         config = processes.write("meta.toml", settings)
         processes.serve("meta", [programs / "codis-meta", "-c", config], port)
         self.groups = {gid: self.add_group(gid) for gid in range(1, GROUPS + 1)}
-        self.admin("config set write_acks=1")
+        self.admin("config set write_acks=1 maint_notifications=true")
         self.ports, self.proxies = [next(processes.ports) for _ in range(4)], []
         for _ in range(PROXIES):
             self.add_proxy()

@@ -165,7 +165,10 @@ fn migrate(cluster: &Cluster, slots: RangeInclusive<usize>, gid: u64) -> Checked
     let (beg, end) = (*slots.start(), *slots.end());
     match cluster.status()?.slots[slots].iter().all(|slot| slot.gid == gid) {
         true => Ok(()),
-        false => cluster.must(&format!("slots migrate --beg {beg} --end {end} --gid {gid} --wait")),
+        false => cluster.must(&format!(
+            "slots migrate --beg {beg} --end {end} --gid {gid} {} --wait",
+            cluster.consent()
+        )),
     }
 }
 

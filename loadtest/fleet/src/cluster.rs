@@ -131,7 +131,11 @@ impl Cluster {
                 "codis-proxy",
                 Arc::new(clocks::host(&cluster.network, setup, Victim::Proxy, number)),
             ),
-            ..product.proxy_options(&programs.join("codis-proxy")).shards(1)
+            // The transfers during backups span groups.
+            ..product
+                .proxy_options(&programs.join("codis-proxy"))
+                .shards(1)
+                .set("transactions = 'split'")
         });
         product.try_add_proxies(&proxies).unwrap_or_else(ClusterError::panic::<()>);
         cluster.members = product.group.members.into_iter().map(Node::from).collect();
@@ -195,6 +199,11 @@ impl Cluster {
             let threads: Vec<_> = (1..=count as u32).map(form).collect();
             threads.into_iter().try_for_each(|thread| thread.join().expect("it does not panic"))
         })
+    }
+
+    /// The options with which a command may move keys.
+    pub(crate) fn consent(&self) -> &'static str {
+        if self.setup.may_evict(true) { "--confirm --allow-eviction" } else { "--confirm" }
     }
 
     /// Runs a command of `codis-admin`, and adds it to the history.

@@ -69,19 +69,20 @@ pub(crate) fn begin(
     let sync = |address: String| {
         (format!("group sync --addr {address} --confirm"), Promise::Replica(gid, address))
     };
+    let consent = cluster.consent();
     let (line, promise) = match (operation, replica) {
         (Operation::Migrate, _) => {
             let has = status.slot_count(source);
             let count = (has * rng.usize(1..=3)).div_ceil(4);
             let which = format!("--from-gid {source} --to-gid {gid} --count {count}");
-            (format!("slots migrate {which} --confirm --wait"), Promise::Moved(groups, has - count))
+            (format!("slots migrate {which} {consent} --wait"), Promise::Moved(groups, has - count))
         }
         (Operation::Drain, _) => {
-            (format!("group drain --gid {source} --confirm --wait"), Promise::Moved(groups, 0))
+            (format!("group drain --gid {source} {consent} --wait"), Promise::Moved(groups, 0))
         }
         (Operation::Rebalance, _) => {
             let by = ["slots", "keys", "bytes"][rng.usize(..3)];
-            (format!("slots rebalance --by {by} --confirm --wait"), Promise::Balanced)
+            (format!("slots rebalance --by {by} {consent} --wait"), Promise::Balanced)
         }
         (Operation::Promote, Some(address)) => {
             (format!("group promote --gid {gid} --addr {address}"), Promise::Master(gid, address))

@@ -62,14 +62,15 @@ pub(crate) fn begin(
         }
     }
     let servers: Vec<String> = groups.iter().flat_map(|group| group.servers.clone()).collect();
+    let consent = cluster.consent();
     if dead.is_none() && rng.bool() {
-        cluster.must(&format!("scale {scale} --confirm --detach"))?;
+        cluster.must(&format!("scale {scale} {consent} --detach"))?;
     } else if dead.is_none() {
         let listed: Vec<String> = servers.iter().map(|it| format!("{{ addr = {it:?} }}")).collect();
         let text = format!("groups = {}\nservers = [{}]\n", groups.len(), listed.join(", "));
         let file = cluster.folder.join("product.toml");
         std::fs::write(&file, text).expect("the folder of the seed can be written");
-        cluster.must(&format!("apply -f \"{}\" --confirm --detach", file.display()))?;
+        cluster.must(&format!("apply -f \"{}\" {consent} --detach", file.display()))?;
     }
     let sizes = groups.iter().map(|group| group.servers.len()).collect();
     Ok(Some(Declared { sizes, servers, dead }))
@@ -138,7 +139,7 @@ fn wait(cluster: &Cluster, difference: impl Fn(&Status) -> Option<String>) -> Ch
             return Err(Rule::Shapes.broken(format!("{how}; status says {:?}", status.problems)));
         }
         allow_evictions(cluster, &status);
-        if cluster.setup.keep_diverged && acted.elapsed() > HESITATION {
+        if acted.elapsed() > HESITATION {
             for group in &status.groups {
                 sync_left_alone(cluster, &status, group);
             }
