@@ -89,7 +89,7 @@ def backs_up_and_restores() -> None:
     assert keys_of(new) == keys_of(release)
     with new.connect() as link:
         assert call(link, "INCR", "last") == b":42"
-    release.admin(f"backup schedule --to={url} --every=1s")
+    release.admin(f"backup schedule --to={url} --every=1s --confirm")
     listing = f"backup list --from={url}"
     eventually("there are backups", lambda: len(release.admin(listing)["backups"]) > 2)
     release.assert_refused("backup.allowExpiry", backup={"every": "1s", "keep": "1s"})

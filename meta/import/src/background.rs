@@ -13,7 +13,7 @@ use crate::reconcile::Extent;
 use crate::source::Source;
 use crate::tracking::{KeyNames, Tracking};
 use crate::verify::{Extras, Verifier};
-use crate::{ImportError, Result, Shared};
+use crate::{ImportError, Result, Shared, overlap};
 use parking_lot::Mutex;
 use std::slice;
 use std::sync::Arc;
@@ -66,12 +66,14 @@ impl Pending {
 enum Interruption {
     /// Another attempt may succeed.
     Passing(String),
+    /// The comparison at the end may succeed.
     Lasting(String),
+    Failed(ImportError),
 }
 
 impl From<ImportError> for Interruption {
     fn from(error: ImportError) -> Self {
-        Self::Passing(error.to_string())
+        Self::Failed(error)
     }
 }
 
@@ -87,27 +89,41 @@ pub(crate) struct Background {
 
 impl Background {
     /// Compares until all sources have ended. `None` if the end has to compare everything.
-    pub(crate) async fn run(shared: Arc<Shared>, sources: Vec<Arc<Source>>) -> Option<Self> {
+    ///
+    /// # Errors
+    /// Two sources have the same key, or the target has refused the last requests for too long.
+    pub(crate) async fn run(
+        shared: Arc<Shared>,
+        sources: Vec<Arc<Source>>,
+    ) -> Result<Option<Self>> {
         let progress = &shared.progress;
         while progress.has_phase(Phase::Waiting) || progress.has_phase(Phase::Snapshot) {
             sleep(TRACK_EVERY).await;
         }
         while progress.has_phase(Phase::Live) {
-            match Self::attempt(&shared, &sources).await {
-                Ok(compared) => return Some(compared),
-                Err(Interruption::Passing(why)) => {
-                    progress.is_comparing.store(true, Relaxed);
-                    progress.note(format!("comparing all data again, because {why}"));
-                    sleep(PAUSE).await;
-                }
+            let why = match Self::attempt(&shared, &sources).await {
+                Ok(compared) => return Ok(Some(compared)),
                 Err(Interruption::Lasting(why)) => {
                     progress.note(format!("all data is compared at the end, because {why}"));
                     break;
                 }
-            }
+                Err(Interruption::Failed(error @ ImportError::Overlap { .. })) => {
+                    return Err(error);
+                }
+                Err(Interruption::Failed(error @ ImportError::Target(_)))
+                    if !progress.has_phase(Phase::Live) =>
+                {
+                    return Err(error);
+                }
+                Err(Interruption::Failed(error)) => error.to_string(),
+                Err(Interruption::Passing(why)) => why,
+            };
+            progress.is_comparing.store(true, Relaxed);
+            progress.note(format!("comparing all data again, because {why}"));
+            sleep(PAUSE).await;
         }
         progress.is_comparing.store(false, Relaxed);
-        None
+        Ok(None)
     }
 
     async fn attempt(shared: &Shared, sources: &[Arc<Source>]) -> Result<Self, Interruption> {
@@ -207,6 +223,8 @@ impl<'a> Comparison<'a> {
         for origin in &mut of_sources.origins {
             origin.trusted = Some(origin.identity().await?);
         }
+        // Equal values would not show that two sources have the same key.
+        overlap::find(self.shared).await?;
         tokio::try_join!(of_sources.sources(), of_target.target(Extras::Name))?;
         // The cursor of a scan means nothing to another process.
         match of_sources.are_trusted().await? {

@@ -349,7 +349,7 @@ pub async fn import(
         background.spawn(Background::run(shared.clone(), followed));
     }
     let mut outcome = Outcome::Complete;
-    let mut ended_sources = Vec::new();
+    let (mut ended_sources, mut compared) = (Vec::new(), None);
     let mut save = tokio::time::interval(SAVE_EVERY);
     let ended = loop {
         tokio::select! {
@@ -361,6 +361,10 @@ pub async fn import(
                 }
                 Some(Ok(Err(error))) => break Err(error),
                 Some(Err(error)) => break Err(ImportError::Target(error.to_string())),
+            },
+            Some(Ok(ended)) = background.join_next() => match ended {
+                Ok(ended) => compared = ended,
+                Err(error) => break Err(error),
             },
             _ = save.tick() => save_state(&shared, settings)?,
         }
@@ -376,10 +380,12 @@ pub async fn import(
     let verdict = match settings.scans {
         _ if shared.progress.has_troubles() => Ok(Outcome::Complete),
         true => scan::finish(&shared, ended_sources.into_iter().map(|it| it.0).collect()).await,
-        false => {
-            let compared = background.join_next().await.and_then(|ended| ended.ok().flatten());
-            reconcile::sources(&shared, ended_sources, compared).await.map(|()| Outcome::Complete)
-        }
+        false => match background.join_next().await.and_then(Result::ok).unwrap_or(Ok(compared)) {
+            Ok(compared) => reconcile::sources(&shared, ended_sources, compared)
+                .await
+                .map(|()| Outcome::Complete),
+            Err(error) => Err(error),
+        },
     };
     // Continuing would not repair a difference, so a new import may replace this one.
     shared.state.lock().is_complete = matches!(

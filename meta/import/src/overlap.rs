@@ -6,7 +6,7 @@
 use crate::expiry::hash;
 use crate::origin::Origin;
 use crate::source::Source;
-use crate::{ImportError, Result, Scope};
+use crate::{ImportError, Result, Scope, Shared};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -105,7 +105,8 @@ impl Rivals {
 ///
 /// # Errors
 /// There is one, or a source does not answer.
-pub(crate) async fn find(owners: &Owners, scope: &Scope) -> Result<()> {
+pub(crate) async fn find(Shared { owners, scope, .. }: &Shared) -> Result<()> {
+    let Some(owners) = owners.get() else { return Ok(()) };
     let mut rivals = Rivals::default();
     for (source, server) in owners.sources.iter().enumerate() {
         let mut origin = Origin::of(server.clone());

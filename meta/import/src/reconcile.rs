@@ -70,6 +70,7 @@ pub(crate) async fn sources(
         verifier.names(&names, extras).await?;
         compare_suspects(&mut verifier, suspects).await?;
     } else {
+        overlap::find(shared).await?;
         shared.progress.compared.restart();
         verifier.sources().await?;
         verifier.target(extras).await?;
@@ -82,8 +83,6 @@ pub(crate) async fn sources(
         return if is_trusted { Ok(()) } else { Err(verifier.origins[0].failed(why)) };
     } else if !is_trusted {
         return Err(ImportError::Replaced { differences: verifier.differences });
-    } else if let Some(owners) = shared.owners.get() {
-        overlap::find(owners, &shared.scope).await?;
     }
     verdict(verifier.differences, Census::losses(shared.census.as_ref(), now.as_ref()))
 }

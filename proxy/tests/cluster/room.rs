@@ -36,11 +36,14 @@ fn moves_that_cannot_fit_are_refused_and_others_are_made() {
 
 #[test]
 #[ignore = "runs in make test-full"]
-fn a_target_that_evicts_gets_a_warning_and_the_result_counts_the_keys() {
+fn a_target_that_evicts_needs_consent_and_the_result_counts_the_keys() {
     let bed = with_a_small_target("allkeys-lru");
     let plan = bed.admin.run("group drain --gid 1");
     assert!(plan.contains("it will evict keys"), "{plan}");
-    let ran = bed.admin.try_run("group drain --gid 1 --confirm --wait");
+    let why = bed.admin.refused("group drain --gid 1 --confirm --wait");
+    assert!(why.contains("--allow-eviction"), "{why}");
+    assert_eq!(count_moved(&bed, 2), 0);
+    let ran = bed.admin.try_run("group drain --gid 1 --confirm --allow-eviction --wait");
     assert!(format!("{ran:?}").contains("full targets have evicted"), "{ran:?}");
     assert_eq!(count_moved(&bed, 2), 512);
 }

@@ -50,11 +50,14 @@ fn visit(shared: &Shared, rng: &mut fastrand::Rng) -> io::Result<()> {
         bytes.extend(encode(&["HELLO", "3"]));
         bytes.extend(encode(&["CLIENT", "TRACKING", "ON"]));
     }
+    // A transaction keeps to one slot. Otherwise it is refused, or makes plans need consent.
+    let mut is_queuing = false;
     for _ in 0..rng.usize(1..12) {
-        let line = match rng.bool() {
+        let line = match is_queuing || rng.bool() {
             true => REQUESTS[rng.usize(..REQUESTS.len())].replace("{own}", &own),
             false => format!("GET {}", read(shared, rng)),
         };
+        is_queuing = line == "MULTI" || is_queuing && line != "EXEC";
         bytes.extend(encode(&split_words(&line)));
     }
     client.try_send(&bytes)?;

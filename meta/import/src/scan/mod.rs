@@ -100,9 +100,7 @@ pub(crate) async fn finish(shared: &Shared, mut origins: Vec<Origin>) -> Result<
     }
     shared.progress.note("comparing all data, because notifications can be lost".to_owned());
     shared.progress.is_judging.store(true, Relaxed);
-    if let Some(owners) = shared.owners.get() {
-        overlap::find(owners, &shared.scope).await?;
-    }
+    overlap::find(shared).await?;
     overlap::find_merged(&mut origins, &shared.scope).await?;
     // The keys of a source that this run lacks would count as deleted.
     let has_all = shared.state.lock().scanned.len() == origins.len();

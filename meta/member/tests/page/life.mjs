@@ -241,8 +241,21 @@ async function editRules({ page, proxy }) {
   const { slot } = await locate(page, 'one');
   assert.equal((await locate(page, 'key:7')).slot, `${slot}, by a placement rule`);
   await go(page, 'Placement');
-  await press(row, 'Remove…');
-  await submit(page, 'Remove the rule', {}, 'Remove');
+  const plan = dialog(page, 'The plan');
+  const consent = plan.getByLabel('Keys that are used together are separated');
+  await eventually('the plan knows a request that needs the rule', async () => {
+    assert.equal(await send(proxy.clients, 'EVAL "return 1" 2 key:1 key:2'), ':1');
+    await press(row, 'Remove…');
+    await submit(page, 'Remove the rule', {}, 'Remove');
+    await plan.waitFor();
+    if (await consent.count()) return true;
+    await press(plan, 'Cancel');
+    return false;
+  });
+  await keepsNobodyOut(page, 'a plan that needs consent');
+  await press(plan, 'Carry out');
+  assert.ok(await consent.isVisible(), 'the plan waits for the consent');
+  await consent.check();
   await submit(page, 'The plan', {}, 'Carry out');
   await gone(row);
   assert.ok(await hasKeys(proxy));

@@ -7,7 +7,7 @@ use codis_testbed::{Redis, RedisOptions, Value, release_for};
 use pb::command::Change;
 
 use super::failover_servers::{group, is_replaced, whole, write};
-use super::fixture::{Meta, missing, number_at, redis, replicate, until};
+use super::fixture::{Meta, missing, number_at, redis, replicate, saving_redis, until};
 use super::moves_fixture::{at_rest, fill, meta_of, queue};
 use crate::Operations;
 use crate::redis::servers::RedisServers;
@@ -164,7 +164,7 @@ async fn a_snapshot_that_is_older_than_the_masters_last_one_is_kept() {
 #[ignore = "runs in make test-full"]
 async fn a_snapshot_from_before_a_move_is_kept_only_if_the_group_has_lost_its_own_keys() {
     for is_flushed in [false, true] {
-        let (mut master, replica, target) = (redis(), redis(), redis());
+        let (mut master, replica, target) = (saving_redis(), redis(), redis());
         replicate(&replica, &master);
         let meta = meta_of(&[&master, &replica], &[&target]).await;
         let _drive = meta.drive("");

@@ -9,7 +9,9 @@ use codis_testbed::{Redis, RedisOptions, Value};
 use pb::command::Change;
 use tokio::time::sleep;
 
-use super::fixture::{Meta, is_linked, is_master, missing, number_at, redis, replicate, until};
+use super::fixture::{
+    Meta, is_linked, is_master, missing, number_at, redis, replicate, saving_redis, until,
+};
 use super::sync::sync;
 use crate::Operations;
 use crate::ProcessAt;
@@ -106,10 +108,7 @@ async fn a_master_restarted_without_data_does_not_wipe_its_replica() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_restarted_with_an_old_snapshot_does_not_overwrite_its_replicas_newer_data() {
-    // A server that never saves would be kept, because only an operator gives it a snapshot.
-    let args = ["--save", "3600 1", "--repl-diskless-sync-delay", "0"].map(str::to_owned).to_vec();
-    let mut master = Redis::start_with(RedisOptions { args, ..RedisOptions::default() });
-    let replica = redis();
+    let (mut master, replica) = (saving_redis(), redis());
     assert_eq!(master.client().run("SET old data"), Value::ok());
     let (meta, _drive) = group(&master, &replica).await;
     let snapshot = master.snapshot();

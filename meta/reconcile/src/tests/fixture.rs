@@ -197,6 +197,12 @@ pub(super) fn redis() -> Redis {
     Redis::start_with(RedisOptions { args, ..RedisOptions::default() })
 }
 
+/// A server whose snapshot a crash can explain. One that never saves has got it from an operator.
+pub(super) fn saving_redis() -> Redis {
+    let args = ["--save", "3600 1", "--repl-diskless-sync-delay", "0"].map(str::to_owned).to_vec();
+    Redis::start_with(RedisOptions { args, ..RedisOptions::default() })
+}
+
 /// Makes `replica` follow `master` and waits until it does.
 pub(super) fn replicate(replica: &Redis, master: &Redis) {
     let port = master.port().to_string();
