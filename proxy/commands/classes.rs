@@ -78,7 +78,11 @@ pub(crate) const FAN_OUT: &[(&str, &str, &str)] = &[
          during the scan, or if the product has billions of keys",
     ),
     ("keys", "Keys", ""),
-    ("dbsize", "DbSize", "the sum of all groups; a key that is being moved may be counted twice"),
+    (
+        "dbsize",
+        "DbSize",
+        "the sum of all groups; an estimate until a move has deleted its old copies",
+    ),
     ("randomkey", "RandomKey", ""),
     (
         "flushdb",

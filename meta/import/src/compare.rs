@@ -21,6 +21,9 @@ const NAMED_MAX: usize = 1000;
 /// The difference of a key that the source lacks.
 pub(crate) const EXTRA: &str = "is only in the target";
 
+/// That of a time series whose samples are the same.
+const NO_RULE: &str = "has lost its compaction rule";
+
 /// The result of a comparison.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Differences {
@@ -31,12 +34,16 @@ pub struct Differences {
     /// How many of the keys only the target has.
     #[serde(skip)]
     pub(crate) extra: u64,
+    /// A database in which a time series has lost its compaction rule.
+    #[serde(skip)]
+    pub(crate) without_rule: Option<u64>,
 }
 
 impl Differences {
     pub(crate) fn add(&mut self, database: u64, key: &[u8], how: &str) {
         self.count += 1;
         self.extra += u64::from(how == EXTRA);
+        self.without_rule = self.without_rule.or((how == NO_RULE).then_some(database));
         if self.named.len() < NAMED_MAX {
             self.named.push(format!("key '{}' of database {database} {how}", key.escape_ascii()));
         }
@@ -152,10 +159,7 @@ impl Wanted {
             (Some(ours), Some(theirs))
                 if self.has_rule() && ours == Digest { has_rule: ours.has_rule, ..theirs } =>
             {
-                Some(
-                    "has no compaction rule in the target: keep both time series on one server, \
-                     and run TS.CREATERULE",
-                )
+                Some(NO_RULE)
             }
             _ => Some("has another value in the target"),
         }

@@ -166,6 +166,13 @@ pub enum ImportError {
 }
 
 fn cure(differences: &Differences) -> String {
+    if let Some(database) = differences.without_rule {
+        return format!(
+            "A compaction rule needs both of its time series on one server, and --scan copies \
+             none. Run `codis-admin placement add --db {database} --whole`, and copy both again \
+             with --on-conflict replace and without --scan"
+        );
+    }
     match differences.extra {
         0 => "Run it again with --on-conflict replace".to_owned(),
         extra => format!(

@@ -380,10 +380,11 @@ table! { ();
          the index and create it again after the move"
         "数据库 {database} 的搜索索引 {index} 无法离开 {server}：请将该数据库留在原处，或删除索引并在迁移后重新创建";
     RuleStays { key, database, server }
-        "the time series {key} of database {database} has a compaction rule, which cannot leave {server}: keep its \
-         slot there, or delete the rule with TS.DELETERULE and create it again after the move"
-        "数据库 {database} 的时间序列 {key} 带有压缩规则，该规则无法离开 {server}：请将其槽位留在原处，\
-         或用 TS.DELETERULE 删除规则并在迁移后重新创建";
+        "the time series {key} of database {database} has a compaction rule, which cannot leave {server}: cancel the \
+         move with `codis-admin slots cancel`. Or run TS.DELETERULE, which drops the open bucket, and create the rule \
+         again after the move"
+        "数据库 {database} 的时间序列 {key} 带有压缩规则，该规则无法离开 {server}：请用 `codis-admin slots cancel` 取消迁移。\
+         或者执行 TS.DELETERULE（这会丢弃尚未结束的时间桶），并在迁移后重新创建规则";
     LibraryConflicts { server, library, source }
         "{server} has other code for the function library {library} than {source}: send a proxy FUNCTION LOAD REPLACE \
          with the right code, and the move continues"
