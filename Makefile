@@ -66,7 +66,7 @@ bench-moves: ## Compare slot moves with Valkey: keys per second, effect on clien
 bench-backup: ## Compare a backup and a restore with redis-cli --rdb and a server that loads the files; five minutes
 	@scripts/bench-cluster.sh backup
 
-bench-import: ## Compare an import as a replica with one that scans its source; two minutes
+bench-import: ## Compare an import as a replica with one that scans its source; ten minutes
 	@scripts/bench-cluster.sh import
 
 bench-keys: ## Measure the time and the error of `codis-admin keys memory`; two minutes
