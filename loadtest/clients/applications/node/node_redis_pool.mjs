@@ -13,7 +13,8 @@ const names = Array.from({ length: 100 }, (_, n) => `${id}:${n}`);
 
 await Promise.all(names.map((name, n) => pool.set(name, n)));
 assert.deepEqual(await pool.mGet(names), names.map((_, n) => String(n)));
-assert.deepEqual(await pool.multi().incr(names[1]).incr(names[2]).incr(names[3]).exec(), [2, 3, 4]);
+const increments = names.reduce((all, name) => all.incr(name), pool.multi());
+assert.deepEqual(await increments.exec(), names.map((_, n) => n + 1));
 
 // One client of the pool waits, others push.
 const jobs = pool.execute(async (client) => {
