@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::backoff::Backoffs;
-use super::destinations::Destinations;
 use super::plan::{Phase, Plan, SlotMove};
 
 /// How long a slot waits after its move failed.
@@ -26,15 +25,13 @@ struct Inner {
     backoffs: Backoffs<u64>,
     /// For these, sweeps of the target have begun again.
     known_to_sweeps: BTreeSet<u64>,
-    /// A connection to the source has failed during a snapshot for these.
-    without_snapshot: BTreeSet<u64>,
 }
 
 impl Default for Admission {
     fn default() -> Self {
         let backoffs = Backoffs::new(BACKOFF);
-        let (admitted, known_to_sweeps, without_snapshot) = Default::default();
-        Self { inner: Mutex::new(Inner { admitted, backoffs, known_to_sweeps, without_snapshot }) }
+        let (admitted, known_to_sweeps) = Default::default();
+        Self { inner: Mutex::new(Inner { admitted, backoffs, known_to_sweeps }) }
     }
 }
 
@@ -45,7 +42,6 @@ impl Admission {
         let queue = &plan.queue;
         inner.backoffs.retain(|order| queue.binary_search(order).is_ok());
         inner.known_to_sweeps.retain(|order| queue.binary_search(order).is_ok());
-        inner.without_snapshot.retain(|order| queue.binary_search(order).is_ok());
         let room = plan.rules.parallel_slots.saturating_sub(inner.admitted.len() as u64);
         let room = if plan.rules.paused { 0 } else { usize::try_from(room).unwrap_or(usize::MAX) };
         let may_go = |order: &&u64| {
@@ -71,18 +67,6 @@ impl Admission {
     pub(super) fn is_news_to_sweeps(&self, one: &SlotMove) -> bool {
         // The state may say `copying` since this leader has lost the reply to that change.
         self.inner.lock().known_to_sweeps.insert(one.order) || !one.copying
-    }
-
-    /// Makes later attempts read these slots' keys one by one. A snapshot can fill a narrow link,
-    /// so that the source drops the replication stream beside it, in every attempt.
-    pub(super) fn avoid_snapshots(&self, destinations: &Destinations) {
-        self.inner.lock().without_snapshot.extend(destinations.slots().map(|(_, (_, it))| it));
-    }
-
-    /// Whether that was asked for any of these slots.
-    pub(super) fn avoids_snapshots(&self, destinations: &Destinations) -> bool {
-        let inner = self.inner.lock();
-        destinations.slots().any(|(_, (_, order))| inner.without_snapshot.contains(&order))
     }
 
     /// Records that a slot could not move.

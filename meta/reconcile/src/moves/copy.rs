@@ -42,6 +42,7 @@ use super::keys::{Keys, Named};
 use super::link::{CALL_MAX, Link};
 use super::memory::{Memory, Ranks};
 use super::plan::{Placing, Plan, Rules};
+use super::snapshot_history::SnapshotHistory;
 use super::trouble::Trouble;
 use super::walk::Walk;
 use super::{Member, Mover, Servers, indexes};
@@ -133,6 +134,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         (plan, moment): (&'p Plan, &'p Moment),
         destinations: Destinations,
         followers: &Followers<N::Connection>,
+        snapshots: &mut SnapshotHistory,
     ) -> Result<Self, Trouble> {
         let mut source = mover.open(&plan.source).await?;
         if destinations.are_of_change() {
@@ -155,7 +157,7 @@ impl<'p, 'm, M: Member, S: Servers, N: Net> Copying<'p, 'm, M, S, N> {
         let followed = (follower.offset(), ranks);
         let expiries = Expiries::of(&mut source).await?;
         let mut snapshot =
-            mover.snapshot((plan, &destinations, &walk), &mut source, followed).await?;
+            mover.snapshot((plan, &destinations, &walk), &mut source, followed, snapshots).await?;
         if let Some(snapshot) = &mut snapshot {
             snapshot.lists_expiries = expiries.is_some();
             walk.end();

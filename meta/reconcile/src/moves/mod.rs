@@ -47,6 +47,7 @@ mod plan;
 mod returned;
 mod saves;
 mod settle;
+mod snapshot_history;
 mod source;
 mod survey;
 mod sweep;

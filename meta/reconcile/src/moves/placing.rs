@@ -27,6 +27,7 @@ use super::exclusion::Moment;
 use super::follow::Followers;
 use super::misplaced::{Misplaced, slots_of_scripts};
 use super::plan::{Placing, Plan};
+use super::snapshot_history::SnapshotHistory;
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers};
 use crate::fence::barriers::Barrier;
@@ -83,6 +84,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// Puts the pending rules into force.
     pub(super) async fn place(&self) -> Result<(), Lost> {
         let (mut backoffs, mut full) = (Backoffs::new(BACKOFF), None);
+        let mut snapshots = SnapshotHistory::default();
         loop {
             let (applied, moment) = (self.member.applied(), self.exclusion.moment());
             let Some(placing) = self.member.read_linearizable(Placing::of).await? else {
@@ -106,8 +108,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 continue;
             }
             let followers = Followers::new();
-            let attempt = Box::pin(self.try_to_place(&placing, &moment, full.take(), &followers));
-            let tried = followers.alive_during(self.net, attempt).await;
+            let attempt =
+                self.try_to_place(&placing, &moment, full.take(), &followers, &mut snapshots);
+            let tried = followers.alive_during(self.net, Box::pin(attempt)).await;
+            snapshots.end_attempt(&tried);
             placing.sources.iter().for_each(|plan| self.board.leave(plan.source.group));
             match tried {
                 Ok(()) => backoffs.reset(&()),
@@ -135,6 +139,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         moment: &Moment,
         full: Option<Reason>,
         followers: &Followers<N::Connection>,
+        snapshots: &mut SnapshotHistory,
     ) -> Result<(), Trouble> {
         self.clear_destinations(placing, moment).await?;
         // Slots may have moved since the plan was made. After the next step they no longer do.
@@ -159,7 +164,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 self.board.enter(plan.source.group, &plan.source.address);
                 self.board.doing(plan.source.group, &reason!(CopyingForRules {}));
                 let mut copying =
-                    Copying::begin(self, (plan, moment), destinations, followers).await?;
+                    Copying::begin(self, (plan, moment), destinations, followers, snapshots)
+                        .await?;
                 copying.stop = Arc::clone(&stop);
                 copies.push(copying);
             }

@@ -15,6 +15,7 @@ use super::destinations::Destinations;
 use super::exclusion::Moment;
 use super::follow::Followers;
 use super::plan::{Phase, Plan, SlotMove};
+use super::snapshot_history::SnapshotHistory;
 use super::trouble::Trouble;
 use super::{Member, Mover, Servers, indexes};
 use crate::leader::member::{IDLE_MAX, Lost};
@@ -30,7 +31,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     /// Moves slots away from a group, and removes their leftovers there, until nothing is left to
     /// do.
     pub(super) async fn drive(&self, group: u32) -> Result<(), Lost> {
-        let mut sweep = None;
+        let (mut sweep, mut snapshots) = (None, SnapshotHistory::default());
         loop {
             let applied = self.member.applied();
             let (moment, sweeps) = (self.exclusion.moment(), self.sweeps.moment());
@@ -40,9 +41,11 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 self.board.judge(|all| all.forget(group));
             }
             let Some(plan) = plan else { return Ok(()) };
-            match plan.moves.is_empty() {
-                true => self.board.leave(group),
-                false => self.board.enter(group, &plan.source.address),
+            if plan.moves.is_empty() {
+                self.board.leave(group);
+                snapshots = SnapshotHistory::default();
+            } else {
+                self.board.enter(group, &plan.source.address);
             }
             self.board.still_full(group, |target| plan.moves.iter().any(|it| it.target == target));
             if self.roll_back_others(&plan).await? {
@@ -50,7 +53,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             }
             let admitted = self.admission.admit(&plan, self.net.now());
             if !admitted.slots.is_empty() {
-                self.carry(&plan, &moment, &admitted.slots).await?;
+                self.carry(&plan, &moment, &admitted.slots, &mut snapshots).await?;
                 continue;
             }
             drop(admitted);
@@ -77,11 +80,18 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
     }
 
     /// Moves slots, or records why they cannot move.
-    async fn carry(&self, plan: &Plan, moment: &Moment, slots: &[SlotMove]) -> Result<(), Lost> {
+    async fn carry(
+        &self,
+        plan: &Plan,
+        moment: &Moment,
+        slots: &[SlotMove],
+        snapshots: &mut SnapshotHistory,
+    ) -> Result<(), Lost> {
         self.board.attempt(plan.source.group, self.net.now());
         let followers = Followers::new();
-        let attempt = Box::pin(self.try_to_carry(plan, moment, slots, &followers));
+        let attempt = Box::pin(self.try_to_carry(plan, moment, slots, &followers, snapshots));
         let carried = followers.alive_during(self.net, attempt).await;
+        snapshots.end_attempt(&carried);
         if let Err(trouble @ Trouble::Untracked(_)) = &carried {
             tracing::info!("slots are copied from the beginning: {trouble}");
         }
@@ -104,6 +114,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         moment: &Moment,
         slots: &[SlotMove],
         followers: &Followers<N::Connection>,
+        snapshots: &mut SnapshotHistory,
     ) -> Result<(), Trouble> {
         // If the source cannot be followed, fail before anything has begun.
         let mut source = self.open(&plan.source).await?;
@@ -124,7 +135,8 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         }
         self.board.doing(plan.source.group, &reason!(Copying {}));
         let destinations = Destinations::of_slots(plan, &ready);
-        let mut copying = Copying::begin(self, (plan, moment), destinations, followers).await?;
+        let mut copying =
+            Copying::begin(self, (plan, moment), destinations, followers, snapshots).await?;
         let (mut backoff, mut full) = (BACKOFF, BTreeMap::new());
         loop {
             copying.catch_up().await?;

@@ -15,8 +15,9 @@ use super::copy::Copying;
 use super::destinations::Destinations;
 use super::follow::Followers;
 use super::plan::{Placing, Plan};
+use super::snapshot_history::SnapshotHistory;
 use super::trouble::Trouble;
-use super::{Board, Exclusion, Member, Mover, Net};
+use super::{Board, Exclusion, Member, Moment, Mover, Net};
 use crate::leader::member::Lost;
 use crate::redis::servers::RedisServers;
 use codis_client::Dialer;
@@ -117,6 +118,17 @@ async fn with_large_copy(
     with_copy(&with_large_key(from, to), rest).await;
 }
 
+/// Begins a first attempt.
+async fn begin<'p, 'm>(
+    mover: &'p Mover<'m, Still, RedisServers, Dialer>,
+    (plan, moment): (&'p Plan, &'p Moment),
+    destinations: Destinations,
+) -> Copying<'p, 'm, Still, RedisServers, Dialer> {
+    let (followers, mut snapshots) = (Followers::new(), SnapshotHistory::default());
+    let begun = Copying::begin(mover, (plan, moment), destinations, &followers, &mut snapshots);
+    begun.await.expect("it begins")
+}
+
 /// Copies the moving slots of group 1, and then runs `rest` before the handover.
 async fn with_copy(
     state: &pb::State,
@@ -126,9 +138,7 @@ async fn with_copy(
     let (mover, moment) = (parts.mover(), parts.exclusion.moment());
     let plan: &Plan = &Plan::all(state)[&1];
     let destinations = Destinations::of_slots(plan, &plan.moves);
-    let mut copying = Copying::begin(&mover, (plan, &moment), destinations, &Followers::new())
-        .await
-        .expect("it begins");
+    let mut copying = begin(&mover, (plan, &moment), destinations).await;
     copying.catch_up().await.expect("it is copied");
     rest(&mut copying).await;
 }
@@ -390,9 +400,7 @@ async fn a_target_that_restarts_with_old_keys_gets_no_copies_before_it_is_cleare
     let ready = mover.make_room(plan, &moment, &plan.moves).await.expect("they answer");
     to.restart_with(Some(&snapshot));
     let destinations = Destinations::of_slots(plan, &ready);
-    let mut copying = Copying::begin(&mover, (plan, &moment), destinations, &Followers::new())
-        .await
-        .expect("it begins");
+    let mut copying = begin(&mover, (plan, &moment), destinations).await;
     assert_eq!(copying.catch_up().await, Err(Trouble::Stale));
 }
 
@@ -405,9 +413,7 @@ async fn a_long_string_delays_no_other_request() {
     let (mover, moment) = (parts.mover(), parts.exclusion.moment());
     let plan: &Plan = &Plan::all(&state)[&1];
     let destinations = Destinations::of_slots(plan, &plan.moves);
-    let mut copying = Copying::begin(&mover, (plan, &moment), destinations, &Followers::new())
-        .await
-        .expect("it begins");
+    let mut copying = begin(&mover, (plan, &moment), destinations).await;
     copying.hurry(Duration::from_millis(500));
     tokio::time::sleep(Duration::from_millis(500)).await;
     for _ in 0..5 {

@@ -26,6 +26,7 @@ mod moves_evicting;
 mod moves_exact;
 mod moves_fixture;
 mod moves_returned;
+mod moves_snapshots;
 mod promotion;
 mod shutdown;
 mod simulation;

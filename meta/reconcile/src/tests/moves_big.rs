@@ -192,33 +192,6 @@ async fn a_large_key_that_is_written_to_before_the_scan_finds_it_is_copied_once(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_ends_although_the_source_drops_its_stream_during_every_snapshot() {
-    let (from, to) = (redis(), redis());
-    super::moves_fixture::fill(&from, 0, 1000);
-    let (before, mut client) = (contents(&from), from.client());
-    client.run("CONFIG SET rdb-key-save-delay 1000");
-    let meta = meta_of(&[&from], &[&to]).await;
-    meta.set("migration_snapshot", "always").await;
-    let _drive = meta.drive("");
-    queue(&meta, 0, 1023, 2).await;
-    let dropped = std::cell::Cell::new(0);
-    until("the slots have moved", async || {
-        let (mut client, id) =
-            (from.client(), |line: &str| line.split([' ', '=']).nth(1)?.parse().ok());
-        let replicas = client.run("CLIENT LIST TYPE replica").text();
-        // The stream is followed before the snapshot begins.
-        if let [one, other] = Vec::<u64>::from_iter(replicas.lines().filter_map(id))[..] {
-            let killed = client.run(&format!("CLIENT KILL ID {}", one.min(other)));
-            dropped.set(dropped.get() + killed.integer());
-        }
-        meta.state().await.slots.iter().all(|slot| slot.group == 2)
-    })
-    .await;
-    assert!(dropped.get() > 0, "no snapshot was made");
-    assert_eq!(difference(&before, &contents(&to)), [""; 0]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_slow_move_makes_no_snapshot_and_does_not_copy_a_hash_again_for_each_write() {
     let (from, to) = (redis(), redis());
     let hash = "for i = 1, 5000 do redis.call('HSET', 'hash', i, redis.sha1hex(i)) end";

@@ -13,6 +13,7 @@ use super::super::follow;
 use super::super::link::{CALL_MAX, Link, Release, log_in, release};
 use super::super::memory::Ranks;
 use super::super::plan::{Plan, Rules, Snapshots};
+use super::super::snapshot_history::SnapshotHistory;
 use super::super::trouble::unfit;
 use super::super::walk::Walk;
 use super::super::{Member, Mover, Servers};
@@ -80,8 +81,9 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         (plan, destinations, walk): (&Plan, &Destinations, &Walk),
         source: &mut Link<N::Connection>,
         (offset, ranks): (u64, Ranks),
+        history: &mut SnapshotHistory,
     ) -> Result<Option<Snapshot<N::Connection>>, Trouble> {
-        if !is_wanted(plan, destinations, walk) || self.admission.avoids_snapshots(destinations) {
+        if !is_wanted(plan, destinations, walk) || !history.allows(&plan.source.address) {
             return Ok(None);
         }
         let id = follow::replication_id(source).await?;
@@ -99,6 +101,7 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
             match self.begin_at(plan, address, &needs).await {
                 Ok(follower) => {
                     tracing::info!("{address} makes a snapshot to copy keys from");
+                    history.begin(&plan.source.address);
                     let is_of_replica = *address != plan.source.address;
                     return Ok(Some(Snapshot::new(follower, is_of_replica, clock)));
                 }

@@ -34,14 +34,7 @@ impl<M: Member, S: Servers, N: Net> Copying<'_, '_, M, S, N> {
             // Also to those that receive no keys: the connections show that they are not restarted.
             self.open_lanes(self.slots().into_values().collect()).await?;
         }
-        let copied = self.copy_bulk().await;
-        if let Err(Trouble::Away { address, .. }) = &copied
-            && address == self.source.address()
-            && self.snapshot.is_some()
-        {
-            self.mover.admission.avoid_snapshots(&self.destinations);
-        }
-        copied?;
+        self.copy_bulk().await?;
         if self.rules.durability != Durability::None
             && self.mover.group_persists(&mut self.source, self.plan.source.group).await?
         {
