@@ -80,6 +80,9 @@ fn an_address_that_does_not_answer_or_is_not_a_server_is_not_added() {
         !said.contains("no answer within")
     });
     assert!(said.contains("is a proxy of Codis"), "{said}");
+    let received = bed.proxies[0].client().run("INFO commandstats").text();
+    let is_info = |line: &str| line.starts_with("cmdstat_info:");
+    assert!(received.lines().skip(1).all(is_info), "it was treated as a server: {received}");
     let mut gone = Redis::start();
     gone.kill();
     let said = bed.admin.refused(&format!("group add --gid 1 --addr {}", gone.address()));

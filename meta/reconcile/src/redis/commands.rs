@@ -1,7 +1,7 @@
 //! What the leader asks Redis servers, and makes them do.
 
 use codis_client::good;
-use codis_conventions::info::client_field;
+use codis_conventions::info::{Info, client_field};
 use std::collections::BTreeMap;
 
 use codis_conventions::connection;
@@ -21,7 +21,9 @@ use crate::redis::servers::RedisServers;
 use crate::redis::settings::{DISK_NEEDED, MEMORY_LIMIT, REPLICAS_NEEDED, lift, setting};
 use crate::redis::setup::{Setup, watch_order};
 use crate::redis::{CallError, CallResult, Client, Request, Value, request};
-use crate::server::{Guard, Marks, Observation, ProcessAt, Processes, ServerError, Servers};
+use crate::server::{
+    Guard, Marks, Observation, ProcessAt, Processes, ServerError, Servers, versions,
+};
 
 /// What other groups have left on a server, and their proxies that still use it.
 #[derive(Debug, Default)]
@@ -51,13 +53,19 @@ impl RedisServers {
     }
 
     /// Checks that a server has the commands that the product needs. Returns notes about lost
-    /// guarantees, or why it cannot be used.
+    /// guarantees, or why it cannot be used. A process that is no server gets nothing but INFO: a
+    /// proxy would pass further requests on to its servers.
     pub(crate) async fn check_commands(
         &self,
         address: &str,
     ) -> Result<Result<Vec<Problem>, Unfit>, ServerError> {
         let checked = async {
             let mut connection = self.connect_unproven(address).await?;
+            let info = connection.ask(&[request(&["INFO", "server"])]).await?;
+            let info = Info::parse(info.first().and_then(Value::text).unwrap_or_default());
+            if let Err(unfit) = versions::refuse_other_kind(address, &info.process) {
+                return Ok(Err(unfit));
+            }
             let word = replicaof(&mut connection).await?;
             needed::check(connection, address, word).await
         };

@@ -11,7 +11,7 @@
 //! `proxy/commands/classes.rs` lists. The table of their releases and RDB versions is
 //! in `common/replication/src/rdb/kind.rs`.
 
-use codis_conventions::info::Info;
+use codis_conventions::info::{Info, Process};
 use codis_replication::rdb::{Release, SHARED_VERSION_MAX, Vendor, reads};
 
 use codis_problems::{Problem, Reason, problem, reason};
@@ -40,11 +40,9 @@ pub(crate) fn reported(info: &Info) -> Option<(&'static Vendor, &str)> {
     Vendor::ALL.into_iter().find_map(|vendor| Some((vendor, version(vendor)?.as_str())))
 }
 
-/// Refuses a server that cannot be in any group, because of its kind, mode or release.
-pub(crate) fn refuse_unsupported(addr: &str, seen: &Observation) -> Result<(), Unfit> {
-    let (process, server) = (&seen.info.process, addr.to_owned());
-    let (mode, version) = (process.mode.as_deref(), seen.version().unwrap_or_default());
-    let least = if seen.codis { VERSION_CODIS_MIN } else { VERSION_MIN };
+/// Refuses a process that cannot be in any group, because of its kind or mode.
+pub(crate) fn refuse_other_kind(addr: &str, process: &Process) -> Result<(), Unfit> {
+    let (mode, server) = (process.mode.as_deref(), addr.to_owned());
     Err(if mode == Some("sentinel") {
         Unfit::Sentinel(server)
     } else if mode == Some("cluster") || process.is_cluster == Some(true) {
@@ -53,11 +51,21 @@ pub(crate) fn refuse_unsupported(addr: &str, seen: &Observation) -> Result<(), U
         Unfit::Proxy(server)
     } else if process.pika_version.is_some() {
         Unfit::Pika(server)
-    } else if release(version).is_none_or(|release| release < least) {
-        Unfit::Old { server, version: version.to_owned(), least: VERSION_MIN }
     } else {
         return Ok(());
     })
+}
+
+/// Refuses a server that cannot be in any group, because of its kind, mode or release.
+pub(crate) fn refuse_unsupported(addr: &str, seen: &Observation) -> Result<(), Unfit> {
+    refuse_other_kind(addr, &seen.info.process)?;
+    let version = seen.version().unwrap_or_default();
+    let least = if seen.codis { VERSION_CODIS_MIN } else { VERSION_MIN };
+    if release(version).is_none_or(|release| release < least) {
+        let (server, version) = (addr.to_owned(), version.to_owned());
+        return Err(Unfit::Old { server, version, least: VERSION_MIN });
+    }
+    Ok(())
 }
 
 /// A warning about a server that is older than all others.
