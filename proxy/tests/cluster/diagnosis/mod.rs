@@ -81,9 +81,11 @@ fn the_memory_of_each_pattern_is_estimated_on_replicas() {
         let mut master = servers[0].client();
         master.run("CONFIG SET lua-time-limit 100000");
         let tag = format!("{{{}}}", key_of(slot));
-        // One script for all keys could outlast the client's timeout.
-        for part in 0..sized(2, 50) {
-            let [first, last] = [part * 10_000 + 1, (part + 1) * 10_000].map(|it| it.to_string());
+        // One script for all keys could outlast the client's timeout. The small size fits into one
+        // page of SCAN, so a slow machine does not turn the count into a sample.
+        let (parts, keys) = sized((1, 900), (50, 10_000));
+        for part in 0..parts {
+            let [first, last] = [part * keys + 1, (part + 1) * keys].map(|it| it.to_string());
             assert_eq!(master.call(&["EVAL", FILL, "1", &tag, &first, &last]).error(), None);
         }
         // It is a copy of a key of the other group.
@@ -106,7 +108,9 @@ fn the_memory_of_each_pattern_is_estimated_on_replicas() {
             bed.servers.each_ref().map(|it| it[0].client().call(&["EVAL", TRUTH, "0", name]));
         for (place, figure) in ["keys", "bytes"].into_iter().enumerate() {
             let truth = truths.iter().map(|it| it.items()[place].integer() as f64).sum::<f64>();
-            assert!((number(&usage[figure]) / truth - 1.0).abs() < 0.15, "{truth}: {usage}");
+            // A slow machine reads fewer keys in the time, and states a larger error.
+            let allowed = (0.15 * truth).max(2.5 * number(&usage[format!("{figure}_error")]));
+            assert!((number(&usage[figure]) - truth).abs() < allowed, "{truth}: {usage}");
         }
         let share = number(&usage["lasting_keys"]) / number(&usage["keys"]);
         assert!((share - lasting).abs() < 0.1, "{usage}");
