@@ -160,6 +160,11 @@ fn a_script_lists_all_keys_of_its_pattern_or_is_refused() {
         let error = run(call, "shop:*").unwrap_or_default();
         assert!(error.contains(STRAY) && error.ends_with(advice), "{call}: {error}");
     }
+    let mut list_acks = || run("'keys', KEYS[1] .. ':__acks__.1*'", "tasks");
+    let (error, cure) = (list_acks().unwrap_or_default(), "--keys 'tasks:*' --tag 'tasks'");
+    assert!(error.ends_with(cure), "Dramatiq with another namespace: {error}");
+    bed.admin.run("placement add --keys tasks:* --tag tasks");
+    assert_eq!(list_acks(), None);
     bed.admin.run("placement add --keys shop:* --tag shop");
     let error = run("'keys', KEYS[1]", "shop:*").unwrap_or_default();
     assert!(error.ends_with(OWN_DATABASE), "a key with a hash tag may be elsewhere: {error}");

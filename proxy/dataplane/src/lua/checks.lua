@@ -91,21 +91,19 @@ local function __codis_refusal(name, kind, other)
     end
   end
 
-  local what = is_channel and 'channel ' or kind == 'all' and 'any key '
-    or kind == 'list' and 'some key of ' or 'key '
+  -- A pattern may also match keys that their own hash tags put elsewhere. But Dramatiq lists sets
+  -- whose names never have braces, so a rule for their prefix is enough.
   local is_glob = kind == 'list'
+  local may_have_tags = is_glob and not name:find(':__acks__.', 1, true)
+  local what = is_channel and 'channel ' or kind == 'all' and 'any key '
+    or may_have_tags and 'some key of ' or 'key '
   if kind == 'all' or is_glob and (not tag or tag:find('\255', 1, true)) then
     if state.slots == ('\255'):rep(128) then return end
   elseif here(tag or name) then
     if not kind then state.known[name] = true end
     -- More keys with this hash tag are likely to follow.
     if is_repeated then __codis_context = '^[^{]*{' .. tag:gsub('%p', '%%%0') .. '}' end
-    -- The pattern may also match keys that their own hash tags put elsewhere. Dramatiq lists sets
-    -- whose names never have braces.
-    if not is_glob or not is_partial or state.slots == ('\255'):rep(128)
-      or name:find(':__acks__.', 1, true) then
-      return
-    end
+    if not may_have_tags or not is_partial or state.slots == ('\255'):rep(128) then return end
   end
 
   -- stray.rs reads this text.
@@ -129,7 +127,7 @@ local function __codis_refusal(name, kind, other)
     local own = name:match(pattern)
     if own and (known:sub(1, #own) == own or known == own:sub(1, -2)) then space = own end
   end
-  state.space = not is_glob and not name:find('{', 1, true) and space
+  state.space = not may_have_tags and not name:find('{', 1, true) and space
   state.note = 'reported: ' .. text
 end
 
