@@ -22,7 +22,7 @@ const NAMED_MAX: usize = 1000;
 pub(crate) const EXTRA: &str = "is only in the target";
 
 /// That of a time series whose samples are the same.
-const NO_RULE: &str = "has lost its compaction rule";
+const OTHER_RULES: &str = "has other compaction rules in the target";
 
 /// The result of a comparison.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
@@ -34,7 +34,7 @@ pub struct Differences {
     /// How many of the keys only the target has.
     #[serde(skip)]
     pub(crate) extra: u64,
-    /// A database in which a time series has lost its compaction rule.
+    /// A database in which a time series has other compaction rules.
     #[serde(skip)]
     pub(crate) without_rule: Option<u64>,
 }
@@ -43,7 +43,7 @@ impl Differences {
     pub(crate) fn add(&mut self, database: u64, key: &[u8], how: &str) {
         self.count += 1;
         self.extra += u64::from(how == EXTRA);
-        self.without_rule = self.without_rule.or((how == NO_RULE).then_some(database));
+        self.without_rule = self.without_rule.or((how == OTHER_RULES).then_some(database));
         if self.named.len() < NAMED_MAX {
             self.named.push(format!("key '{}' of database {database} {how}", key.escape_ascii()));
         }
@@ -140,8 +140,8 @@ impl Wanted {
         now_ms().saturating_add_signed(self.skew_ms)
     }
 
-    fn has_rule(&self) -> bool {
-        self.digest.is_some_and(|digest| digest.has_rule == Some(true))
+    fn is_time_series(&self) -> bool {
+        self.digest.is_some_and(|digest| digest.compactions.is_some())
     }
 
     /// How the target's value differs.
@@ -157,9 +157,9 @@ impl Wanted {
                 Some("has fields that expire at another time in the target")
             }
             (Some(ours), Some(theirs))
-                if self.has_rule() && ours == Digest { has_rule: ours.has_rule, ..theirs } =>
+                if ours == Digest { compactions: ours.compactions, ..theirs } =>
             {
-                Some(NO_RULE)
+                Some(OTHER_RULES)
             }
             _ => Some("has another value in the target"),
         }
@@ -199,7 +199,7 @@ pub(crate) async fn compare(
             questions.add(&[b"PEXPIRETIME", &key.name]);
         }
         // It also removes a rule whose other time series is not on the same server.
-        if key.has_rule() {
+        if key.is_time_series() {
             questions.add(&[b"TS.INFO", &key.name]);
         }
     }
@@ -209,7 +209,7 @@ pub(crate) async fn compare(
     for key in keys {
         let (dumped, left_ms) = (ImportError::of_target(next())?, ImportError::of_target(next())?);
         let at_ms = key.expires_at_ms.and_then(|_| next().integer());
-        let has_rule = key.has_rule().then(|| time_series::has_rule(next()));
+        let rules = key.is_time_series().then(|| time_series::compactions(next()));
         let how = match left_ms.integer() {
             Some(-2) | None => (!key.may_be_gone()).then_some("is missing in the target"),
             // It has expired a moment earlier in the source.
@@ -227,11 +227,7 @@ pub(crate) async fn compare(
                     None => dumped.bytes().and_then(payload::open).map(|(kind, value)| {
                         let mut digester = Digester::new(kind, key.horizon_ms);
                         digester.feed(value);
-                        let digest = digester.finish();
-                        Digest {
-                            has_rule: digest.has_rule.and(has_rule.or(digest.has_rule)),
-                            ..digest
-                        }
+                        Digest { compactions: rules, ..digester.finish() }
                     }),
                 };
                 // A large key may have expired while it was read.

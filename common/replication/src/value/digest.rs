@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
-use super::{Collection, Decoder, Element, module};
+use super::{Collection, Compactions, Decoder, Element, module};
 use crate::payload;
 use crate::rdb::parts::Parts;
 use crate::rdb::{Damage, Flavour, Kind};
@@ -21,8 +21,8 @@ pub struct Digest {
     pub field_times: u64,
     /// A hash of a stream's consumers, and of how often they got each entry. Replicas miss some.
     pub deliveries: u64,
-    /// For a time series: whether its bytes show it as the source or result of a compaction rule.
-    pub has_rule: Option<bool>,
+    /// For a time series: the compaction rules that its bytes show.
+    pub compactions: Option<Compactions>,
     /// The value could not be read.
     pub is_damaged: bool,
 }

@@ -15,6 +15,7 @@ mod tests;
 
 pub use collection::{Collection, PIECE_BYTES, PIECE_ELEMENTS, expire_field};
 pub use digest::{Digest, Digester};
+pub use module::Compactions;
 
 use crate::rdb::parts::{Parts, SHORT};
 use crate::rdb::templates::Templates;

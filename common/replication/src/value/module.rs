@@ -25,6 +25,34 @@ impl Field {
     }
 }
 
+/// A hash of the compaction rules whose source or result a time series is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Compactions(u64);
+
+impl Compactions {
+    /// Whether there is no rule.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Adds the rule by which another time series fills this one.
+    #[must_use]
+    pub fn with_source(self, source: &[u8]) -> Self {
+        self.with(Field::Text(hash(source)))
+    }
+
+    /// Adds a rule that fills another time series. `buckets` has their duration and alignment.
+    #[must_use]
+    pub fn with_rule(self, result: &[u8], aggregator: &str, buckets: [u64; 2]) -> Self {
+        self.with((Field::Text(hash(result)), aggregator, buckets))
+    }
+
+    fn with(self, rule: impl std::hash::Hash) -> Self {
+        Self(self.0.wrapping_add(hash(rule)))
+    }
+}
+
 /// The digest of a module's value. `None` if it has another type, or is damaged.
 pub(super) fn digest(kind: Kind, value: &[u8]) -> Option<Digest> {
     const VERSION_BITS: u64 = 1023;
@@ -68,19 +96,33 @@ fn vector_set(fields: &[Field]) -> Option<Digest> {
 /// leaves them out (`series_rdb_save` in RedisTimeSeries).
 fn time_series(version: u64, fields: &[Field]) -> Option<Digest> {
     const UNCOMPRESSED: u64 = 1;
+    // The names of `TS_AGG_TYPES_T`, as TS.INFO shows them.
+    const AGGREGATORS: [&str; 14] = [
+        "", "MIN", "MAX", "SUM", "AVG", "COUNT", "FIRST", "LAST", "RANGE", "STD.P", "STD.S",
+        "VAR.P", "VAR.S", "TWA",
+    ];
     // Older versions have fewer settings, and their DUMP has the rules.
     let (settings, rest) = fields.split_at_checked(8).filter(|_| version >= 5)?;
     let (sources, rest) = counted(rest)?;
-    let (ignored, rest) = rest.get(sources..)?.split_at_checked(if version < 8 { 0 } else { 2 })?;
+    let (sources, rest) = rest.split_at_checked(sources)?;
+    let (ignored, rest) = rest.split_at_checked(if version < 8 { 0 } else { 2 })?;
     let (labels, rest) = counted(rest)?;
     let (labels, rest) = rest.split_at_checked(labels.checked_mul(2)?)?;
     let (rules, rest) = counted(rest)?;
     // Each rule begins with its only string, and each chunk of samples ends with its only string.
-    let (first_samples, _) = rest.iter().enumerate().filter(|(_, it)| it.is_text()).nth(rules)?;
+    let mut strings = (0..rest.len()).filter(|at| rest[*at].is_text());
+    let mut compactions = sources.iter().fold(Compactions::default(), Compactions::with);
+    for at in strings.by_ref().take(rules) {
+        let [result, duration, alignment, aggregator] = rest[at..].first_chunk()?;
+        let aggregator = AGGREGATORS.get(usize::try_from(aggregator.number()?).ok()?)?;
+        compactions =
+            compactions.with((result, aggregator, [duration.number()?, alignment.number()?]));
+    }
+    let first_samples = strings.next()?;
     let header = if settings[3].number()? & UNCOMPRESSED == 0 { 10 } else { 3 };
     let chunks = &rest[first_samples.checked_sub(header)?..];
     let digest = Digest::of_contents((settings, ignored, labels, chunks));
-    Some(Digest { has_rule: Some(sources > 0 || rules > 0), ..digest })
+    Some(Digest { compactions: Some(compactions), ..digest })
 }
 
 /// The number in the first field, and the other fields.

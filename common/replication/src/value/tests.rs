@@ -111,9 +111,16 @@ fn a_time_series_of_a_snapshot_equals_its_dump_except_for_its_rules() {
     }
     assert_eq!(saved.len(), 4);
     for (name, value) in saved {
-        assert_eq!(dumped[&name].has_rule, Some(false), "{name}");
-        let has_rule = Some(name != "0 plain");
-        assert_eq!(digest_of(7, &value), Digest { has_rule, ..dumped[&name] }, "{name}");
+        let none = Compactions::default();
+        assert_eq!(dumped[&name].compactions, Some(none), "{name}");
+        let compactions = Some(match name.as_str() {
+            "0 plain" => none,
+            "0 raw" => {
+                none.with_rule(b"averages", "AVG", [10, 0]).with_rule(b"sums", "SUM", [10, 0])
+            }
+            _ => none.with_source(b"raw"),
+        });
+        assert_eq!(digest_of(7, &value), Digest { compactions, ..dumped[&name] }, "{name}");
     }
     // The first sample of `raw` is 1.5, and is in the header of its first chunk.
     let changed = dumps.replace("3ff8000000000000", "3ff9000000000000");

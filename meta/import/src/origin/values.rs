@@ -109,18 +109,18 @@ impl Origin {
     pub(crate) async fn add_rules(&mut self, database: u64, keys: &mut [Wanted]) -> Result<()> {
         let (mut questions, mut series) = (Pipeline::default(), Vec::new());
         for Wanted { name, digest, .. } in keys {
-            if let Some(has_rule) = digest.as_mut().and_then(|it| it.has_rule.as_mut()) {
+            if let Some(rules) = digest.as_mut().and_then(|it| it.compactions.as_mut()) {
                 questions.add(&[b"TS.INFO", name]);
-                series.push(has_rule);
+                series.push(rules);
             }
         }
         if series.is_empty() {
             return Ok(());
         }
-        for (has_rule, info) in series.into_iter().zip(self.ask(database, &questions).await?) {
-            *has_rule = match info {
+        for (rules, info) in series.into_iter().zip(self.ask(database, &questions).await?) {
+            *rules = match info {
                 Value::Error(why) if why.starts_with("NOPERM") => return Err(self.failed(why)),
-                info => time_series::has_rule(info),
+                info => time_series::compactions(info),
             };
         }
         Ok(())

@@ -60,7 +60,7 @@ async fn series_with_rules<C: Connection>(
         keys.retain(|key| destinations.of(database, key) != 0);
         let asked = keys.iter().map(|key| (database, vec!["TS.INFO".into(), key.clone()]));
         for (key, info) in keys.iter().zip(link.ask(asked.collect(), CALL_MAX).await?) {
-            if time_series::has_rule(info) {
+            if !time_series::compactions(info).is_empty() {
                 let (server, slot) = (link.address(), destinations.slot_of(database, key));
                 found.insert(slot.into(), reason!(RuleStays { key: shown(key), database, server }));
             }
