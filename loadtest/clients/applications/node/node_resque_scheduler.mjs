@@ -1,4 +1,4 @@
-// node-resque with its scheduler: a job for later, and a failing one that is tried again.
+// node-resque with its scheduler: jobs for later, and a failing one that is tried again.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -26,13 +26,15 @@ for (const part of [queue, worker, scheduler]) {
   part.on("error", (error) => { throw error; });
   await part.connect();
 }
-await queue.enqueueIn(2000, name, "late", [Date.now()]);
+// The keys of one job depend on the time, so they may happen to be on one server.
+const late = Array(20).fill("late");
+for (const at of late.keys()) await queue.enqueueIn(2000, name, "late", [Date.now(), at]);
 await queue.enqueue(name, "flaky", []);
 await scheduler.start();
 await worker.start();
-while (done.length < 2) await sleep(50);
+while (done.length <= late.length) await sleep(50);
 await sleep(300);
-assert.deepEqual(done.sort(), ["flaky", "late"]);
+assert.deepEqual(done.sort(), ["flaky", ...late]);
 
 await worker.end();
 await scheduler.end();
