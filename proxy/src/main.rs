@@ -3,7 +3,7 @@
 
 use codis_conventions::connection::bearer;
 use codis_dataplane::config::{self, Listen, ProxyConfig};
-use codis_dataplane::engine::Settings;
+use codis_dataplane::engine::{Settings, SharedClaims};
 use codis_dataplane::messages::{ControlMessage, ShardMailbox, ShardMessage};
 use codis_dataplane::net::{self, Driver};
 use codis_dataplane::peers::{OwnState, View};
@@ -147,7 +147,9 @@ fn serve(
     let (control, inbox) = unbounded_channel();
     let listed = link.as_ref().map(control::Link::peers).unwrap_or_default();
     let view = Arc::new(View::new(&facts.peer, &listed, OwnState::default()));
-    let parts = Parts { config: &config, topology: &topology, view, driver, tls, places, control };
+    let claims = link.as_ref().map(control::Link::claims).unwrap_or_default();
+    let parts =
+        Parts { config: &config, topology: &topology, view, driver, tls, places, control, claims };
     let shards =
         start_shards(&parts, listening.clients, &bearer(&facts.token.get(), facts.process))?;
     drop(parts);
@@ -227,6 +229,7 @@ struct Parts<'a> {
     tls: Arc<Tls>,
     places: Vec<Option<usize>>,
     control: UnboundedSender<ControlMessage>,
+    claims: Arc<SharedClaims>,
 }
 
 /// Starts a thread for each shard. Shard 0 accepts the connections for all.
@@ -248,7 +251,6 @@ fn start_shards(
         mailboxes.push(mailbox);
     }
     let loads: Arc<[AtomicUsize]> = parts.places.iter().map(|_| AtomicUsize::new(0)).collect();
-    let claims = Arc::default();
     let listeners = listeners.into_iter().map(|one| (one.socket, one.entrance)).collect();
     let mut acceptor = Some(Acceptor::new(listeners, senders.clone(), parts.config));
     // Shard 0 accepts connections at once, so it is the last one to start.
@@ -263,7 +265,7 @@ fn start_shards(
             mailbox,
             control: parts.control.clone(),
             loads: Arc::clone(&loads),
-            claims: Arc::clone(&claims),
+            claims: Arc::clone(&parts.claims),
             acceptor: acceptor.take_if(|_| number == 0),
         };
         start_shard(config, parts.control.clone())?;

@@ -185,8 +185,6 @@ impl Cluster {
             settings += &format!(" migration_async_numkeys={keys} migration_interval=50ms");
         }
         self.must(&settings)?;
-        // Faults last for about as long.
-        self.must("config set failover_lag_wait=4s")?;
         let count = self.setup.groups.len();
         std::thread::scope(|scope| {
             let form = |gid: u32| {

@@ -1,6 +1,7 @@
 //! Runs codis-admin as an operator would.
 
-use crate::{ClusterError, PATIENCE, Process, split_words};
+use crate::{ClusterError, PATIENCE, Process, eventually, split_words};
+use serde_json::Value as Json;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -101,6 +102,23 @@ impl Admin {
         let Ran { code, out, err } = self.try_run(&patient);
         assert!(code == Some(0), "`codis-admin {line}` ended with {code:?}: {err}{out}");
         out
+    }
+
+    /// Waits until these replicas are members of their in-sync sets, and so can take over. Earlier
+    /// releases have no such sets.
+    ///
+    /// # Panics
+    /// That takes longer than [`PATIENCE`].
+    pub fn await_in_sync(&self, replicas: &[String]) {
+        let is_missing = |server: &Json| {
+            server["is_in_sync"] == false && replicas.iter().any(|it| server["addr"] == **it)
+        };
+        let has_all =
+            |group: &Json| !group["servers"].as_array().into_iter().flatten().any(is_missing);
+        eventually("the replicas are in sync", || {
+            let list = serde_json::from_str::<Json>(&self.run("group list --json"));
+            list.is_ok_and(|list| list["groups"].as_array().into_iter().flatten().all(has_all))
+        });
     }
 
     /// Runs a command that must fail, and returns its error output.

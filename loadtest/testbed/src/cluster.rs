@@ -111,6 +111,9 @@ impl Cluster {
                 run(format!("group sync --addr {address} --confirm"))?;
             }
         }
+        if servers.len() > 1 {
+            self.admin.await_in_sync(&servers[1..]);
+        }
         let Some((beg, end)) = slots.into().map(RangeInclusive::into_inner) else { return Ok(()) };
         run(format!("slots assign --beg {beg} --end {end} --gid {gid} --no-wait"))
     }

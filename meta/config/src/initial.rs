@@ -41,8 +41,10 @@ impl config::Setting for Initial {
                 Values::Size(..) | Values::Time(..),
             ) => in_smallest_unit(spec.values, &given.plain()).map_err(SettingError::invalid)?,
             // Codis accepts these words in any case.
-            (Written::Text(_), Values::Choice(_)) => given.plain().to_ascii_lowercase(),
-            (Written::Integer(_), Values::Number(..))
+            (Written::Text(_), Values::Choice(_) | Values::NumberOrAuto(_)) => {
+                given.plain().to_ascii_lowercase()
+            }
+            (Written::Integer(_), Values::Number(..) | Values::NumberOrAuto(_))
             | (Written::Truth(_), Values::Flag)
             | (Written::Text(_), Values::Text) => given.plain(),
             _ => return Err(given.instead_of(spec.values.describe())),
@@ -59,7 +61,9 @@ impl config::Setting for Initial {
     fn written(&self) -> Written {
         let text = || Written::Text(self.value.clone());
         match self.spec().values {
-            Values::Number(..) => self.value.parse().map_or_else(|_| text(), Written::Integer),
+            Values::Number(..) | Values::NumberOrAuto(_) => {
+                self.value.parse().map_or_else(|_| text(), Written::Integer)
+            }
             Values::Flag => Written::Truth(self.value == "true"),
             Values::Size(..) | Values::Time(..) | Values::Choice(_) | Values::Text => text(),
         }

@@ -239,12 +239,12 @@ table! { (Severity, Effect, Remedy);
     MasterDown { server, group, reason, obstacle } Risk Errors CheckServer
         "the master {server} of group {group} is down: {reason}; {obstacle}"
         "组 {group} 的主节点 {server} 已宕机：{reason}；{obstacle}";
-    FailoverWaits { server, group, successor, seconds, quoted } Risk Errors CheckServer
-        "the master {server} of group {group} is down, and {successor} lacks more writes than failover_max_lag \
-         allows. It takes over in {seconds} s, unless a server with these writes returns. To continue without them \
-         now, run `codis-admin group promote --gid {group} --addr {quoted} --force`"
-        "组 {group} 的主节点 {server} 已宕机，而 {successor} 缺少的写入超过了 failover_max_lag。\
-         除非拥有这些写入的服务器恢复，它将在 {seconds} 秒后接替。若要放弃这些写入并立即继续，\
+    FailoverWaits { server, group, successor, quoted } Risk Errors CheckServer
+        "the master {server} of group {group} is down, and {successor} was not in sync, so it may lack acknowledged \
+         writes. The group waits until a server with these writes returns. To continue without them, run \
+         `codis-admin group promote --gid {group} --addr {quoted} --force`"
+        "组 {group} 的主节点 {server} 已宕机，而 {successor} 未处于同步状态，可能缺少已确认的写入。\
+         该组将等待拥有这些写入的服务器恢复。若要放弃这些写入并继续，\
          请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`";
     MasterSuspected { server, group, reason } Risk Unknown CheckServer
         "the master {server} of group {group}: {reason}"
@@ -440,6 +440,11 @@ table! { (Severity, Effect, Remedy);
     CandidateDeposed { server, group } Note None None
         "{server} was the master before, and has yet to be synced"
         "{server} 曾是主节点，尚未同步";
+    CandidateTooSmall { server, group, quoted } Note None None
+        "{server} would evict keys as a master. Raise its maxmemory, or accept that with \
+         `codis-admin group promote --gid {group} --addr {quoted} --force`"
+        "{server} 成为主节点后会淘汰键。请调高它的 maxmemory，或运行 \
+         `codis-admin group promote --gid {group} --addr {quoted} --force` 接受淘汰";
     CandidateBehind { server, group } Note None None
         "{server} has older data than its master had, and may lack the newest writes"
         "{server} 的数据比主节点此前的数据旧，可能缺少最新的写入";
@@ -641,9 +646,6 @@ table! { (Severity, Effect, Remedy);
     FailoverOff {} Note None None
         "with failover_after = 0, a master that dies stays down until an operator promotes a replica"
         "failover_after = 0 时，宕机的主节点不会被替换，直到运维人员提升从节点";
-    LagUnlimited {} Note DataLoss None
-        "with failover_max_lag = 0, no failover waits for a master with more data, and that data is discarded"
-        "failover_max_lag = 0 时，故障转移不会等待数据更多的主节点，且这些数据会被丢弃";
     WriteAcksOff {} Note DataLoss None
         "with write_acks = 0, a failover can lose writes that were acknowledged"
         "write_acks = 0 时，故障转移可能丢失已确认的写入";
@@ -945,9 +947,9 @@ table! { (Severity, Effect, Remedy);
         "{server} has only {count} databases: clients cannot SELECT those above {last}"
         "{server} 只有 {count} 个数据库：客户端无法 SELECT 编号大于 {last} 的数据库";
     WaitMissing { server } Note None None
-        "{server} has renamed or forbidden WAIT: writes fail with write_acks, and slots move only with \
+        "{server} has renamed or forbidden WAIT: while it has a replica, writes need write_acks=0, and moves \
          migration_durability=none"
-        "{server} 重命名或禁用了 WAIT：启用 write_acks 时写入会失败，且只有 migration_durability=none 时才能迁移槽位";
+        "{server} 重命名或禁用了 WAIT：有从节点时，只有 write_acks=0 时才能写入，且只有 migration_durability=none 时才能迁移槽位";
     BgsaveMissing { server } Note None None
         "{server} has renamed or forbidden BGSAVE: slots cannot move to it from a server that persists its data"
         "{server} 重命名或禁用了 BGSAVE：槽位无法从持久化数据的服务器迁入";

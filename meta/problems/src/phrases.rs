@@ -131,6 +131,12 @@ table! { ();
     SyncFinished { server } "{server} is synced" "{server} 已同步";
     SyncFailed { server, reason } "{server} is not synced: {reason}" "{server} 未能同步：{reason}";
     ServersSeen { facts } "{facts}" "{facts}";
+    InSyncJoined { group, servers }
+        "the in-sync set of group {group} is joined by {servers}" "{servers} 正在加入组 {group} 的同步集合";
+    InSyncLeft { group, servers }
+        "the in-sync set of group {group} has lost {servers}" "{servers} 已离开组 {group} 的同步集合";
+    InSyncSettled { group, servers }
+        "the in-sync set of group {group} is {servers}" "组 {group} 的同步集合为 {servers}";
     ProxyRegistered { address, proxy }
         "the proxy at {address} has registered as {proxy}" "代理 {address} 已注册（{proxy}）";
     ProxyConnected { proxy } "proxy {proxy} is connected again" "代理 {proxy} 已重新连接";
@@ -288,6 +294,7 @@ table! { ();
 
     // The valid values of a setting.
     Numbers { min, max } "a whole number from {min} to {max}" "{min} 到 {max} 的整数";
+    NumbersOrAuto { max } "auto, or a whole number from 0 to {max}" "auto，或 0 到 {max} 的整数";
     Sizes { min, max } "a size from {min} to {max}" "{min} 到 {max} 的大小";
     Times { min, max } "a time from {min} to {max}" "{min} 到 {max} 的时间";
     Texts { bytes } "a text of at most {bytes} bytes" "最多 {bytes} 字节的文本";

@@ -21,7 +21,7 @@ const NAMED_MAX: usize = 8;
 struct Setup<'a> {
     group: Group,
     seen: Vec<(&'a str, &'a Observation)>,
-    is_cache: bool,
+    is_volatile: bool,
     is_restored: bool,
     is_unconfirmed: bool,
     /// How many sentinels the product has.
@@ -43,7 +43,7 @@ impl Setup<'_> {
     }
 
     fn has_acks(&self) -> bool {
-        self.group.acks > 0
+        self.group.minimum_acks > 0
     }
 
     fn has_replicas(&self) -> bool {
@@ -98,13 +98,13 @@ const RULES: [Rule; 19] = [
     rule!(GroupsInOneZone, |it| it.has_replicas() && it.is_in_one_zone && !it.is_on_one_machine),
     rule!(SentinelsDecide, |it| !it.has_acks() && it.has_replicas() && it.group.has_sentinels),
     rule!(WriteAcksNeedAllReplicas, |it| {
-        it.has_acks() && it.group.replicas.len() == it.group.acks as usize
+        it.has_acks() && it.group.replicas.len() == it.group.minimum_acks as usize
     }),
     rule!(WriteAcksNotOnDisk, |it| it.has_acks() && it.all(0, |seen| !seen.has_aof())),
     rule!(TicksEvictable, |it| {
         let evicts_all =
             |seen: &Observation| seen.eviction().is_some_and(|it| it.starts_with("allkeys"));
-        it.has_replicas() && !it.is_cache && it.any(evicts_all)
+        it.has_replicas() && !it.is_volatile && it.any(evicts_all)
     }),
     rule!(RewritesUnnoticed, |it| {
         let has_file = |seen: &Observation| seen.info.process.config_file.is_some();
@@ -119,11 +119,10 @@ fn is_before(seen: &Observation, release: (u32, u32)) -> bool {
 }
 
 /// The settings that turn a protection off, each with whether it does.
-fn of_settings(state: &pb::State) -> [(Problem, bool); 3] {
+fn of_settings(state: &pb::State) -> [(Problem, bool); 2] {
     let is_zero = |setting| settings::number(state, setting) == 0;
     [
         (problem!(FailoverOff {}), is_zero(Setting::FailoverAfter) && state.sentinels.is_empty()),
-        (problem!(LagUnlimited {}), is_zero(Setting::FailoverMaxLag)),
         (problem!(DurabilityOff {}), settings::text(state, Setting::MigrationDurability) == "none"),
     ]
 }
@@ -161,11 +160,11 @@ pub fn open(
         let polled =
             state.groups[id].servers.iter().filter_map(|it| poll.get_key_value(&it.address));
         let seen = polled.map(|(address, polled)| (address.as_str(), &polled.last));
-        let (is_cache, is_restored) = (group.is_cache(poll), state.restored.is_some());
+        let (is_volatile, is_restored) = (group.is_volatile(poll), state.restored.is_some());
         Some(Setup {
             group,
             seen: seen.filter(|it| it.1.unix_ms > 0).collect(),
-            is_cache,
+            is_volatile,
             is_restored,
             is_unconfirmed: recovery::is_unconfirmed(state, *id),
             sentinels: state.sentinels.len(),

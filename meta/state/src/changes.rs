@@ -6,9 +6,9 @@ use super::placement::shown;
 use super::refusal::Refusal;
 use super::text::ranges;
 use super::{
-    actions, backups, barrier, eviction, goal, groups, hours, identity, imports, losses, members,
-    pairing, placement_rules, product, promotion, proxies, recovery, requests_seen, restore, risks,
-    sentinels, server_settings, settings, slots, spares, sweeps, sync, users,
+    actions, backups, barrier, eviction, goal, groups, hours, identity, imports, in_sync, losses,
+    members, pairing, placement_rules, product, promotion, proxies, recovery, requests_seen,
+    restore, risks, sentinels, server_settings, settings, slots, spares, sweeps, sync, users,
 };
 use codis_problems::{Phrase, Reason, phrase};
 use codis_proto::meta::v1 as pb;
@@ -85,6 +85,7 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         Change::MemberChange(_) | Change::VersionRaise(_) => Ok(()),
         Change::StateRestore(change) => restore::restore(data, change, now),
         Change::ServersSeen(change) => identity::seen(data, change),
+        Change::InSyncChange(change) => in_sync::change(data, change),
         Change::ServerFound(change) => identity::found(data, change),
         Change::MasterRestarted(change) => losses::of_restart(data, change, now),
         Change::LossesAcknowledge(change) => losses::acknowledge(data, change),
@@ -101,6 +102,9 @@ pub(super) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u6
         // It is only for the history.
         Change::Flush(_) => Ok(()),
     }?;
+    if data.version >= crate::version::V7 && may_be_seen_by_proxies(change) {
+        in_sync::follow(data);
+    }
     Ok(0)
 }
 
@@ -228,6 +232,14 @@ pub fn describe(change: &Change) -> Phrase {
             Some(reason) => phrase!(SyncFailed { server: it.address, reason }),
         },
         Change::ServersSeen(it) => phrase!(ServersSeen { facts: seen(it) }),
+        Change::InSyncChange(it) => {
+            let (group, servers) = (it.group, listed(it.replicas.keys()));
+            match it.step() {
+                pb::in_sync_change::Step::Leave => phrase!(InSyncLeft { group, servers }),
+                pb::in_sync_change::Step::Join => phrase!(InSyncJoined { group, servers }),
+                _ => phrase!(InSyncSettled { group, servers }),
+            }
+        }
         Change::ProxyRegister(it) => {
             phrase!(ProxyRegistered { address: it.proxy_addr, proxy: it.token })
         }
@@ -441,7 +453,7 @@ fn seen(it: &pb::ServersSeen) -> String {
     let in_step = |wanted: bool| it.in_step.iter().filter(move |(_, is)| **is == wanted);
     let lists = [
         ("new run id", it.run_ids.keys().collect::<Vec<_>>()),
-        ("in sync with its master", in_step(true).map(|(server, _)| server).collect()),
+        ("follows its master", in_step(true).map(|(server, _)| server).collect()),
         ("far behind its master", in_step(false).map(|(server, _)| server).collect()),
         ("new announced name", it.announces.keys().collect()),
         ("new name in its master's list", it.listed_as.keys().collect()),
@@ -456,6 +468,9 @@ fn seen(it: &pb::ServersSeen) -> String {
             "restarted masters are first compared with their replicas in group {}",
             ranges(it.guarded.iter().copied())
         ));
+    }
+    for (id, is_cache) in &it.caches {
+        said.push(format!("group {id} is {} cache", if *is_cache { "a" } else { "no longer a" }));
     }
     said.join("; ")
 }

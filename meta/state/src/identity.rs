@@ -137,6 +137,11 @@ pub(super) fn seen(data: &mut pb::State, change: &pb::ServersSeen) -> Result<(),
             group.stranded = *stranded && group.promotion.is_none();
         }
     }
+    for (id, is_cache) in &change.caches {
+        if let Some(group) = data.groups.get_mut(id) {
+            group.is_cache = *is_cache;
+        }
+    }
     for (address, announces) in &change.announces {
         if let Some((group, place)) = groups::find(data, address) {
             groups::get_mut(data, group).servers[place].announces = *announces;

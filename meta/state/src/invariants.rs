@@ -85,6 +85,7 @@ fn check_groups(data: &pb::State, orders: &mut BTreeSet<u64>) -> Result<(), Stri
         ensure(group.fence_epoch <= data.fence_epoch, || format!("group {id}'s fence"))?;
         let acks = group.write_acks.unwrap_or(0);
         ensure(acks <= WRITE_ACKS_MAX, || format!("group {id}'s write_acks"))?;
+        ensure(super::in_sync::is_sound(group), || format!("group {id}'s in-sync set"))?;
         for (position, server) in group.servers.iter().enumerate() {
             let place = &server.address;
             ensure(is_canonical(place, Kind::TcpOrPath), || format!("the address {place:?}"))?;

@@ -28,6 +28,7 @@ mod groups;
 mod hours;
 pub mod identity;
 pub mod imports;
+pub mod in_sync;
 pub mod invariants;
 pub mod limits;
 pub mod losses;

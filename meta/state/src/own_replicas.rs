@@ -5,24 +5,31 @@
 
 use codis_proto::meta::v1 as pb;
 
+use crate::in_sync;
 use crate::migration::settings::behaves_as;
 use crate::version::{V4, V6};
 
-/// The replicas that count; `None` until the leader has named a server of the group.
+/// Whether a replica counts under a cluster version that stores no in-sync set.
+pub(crate) fn is_in_step(data: &pb::State, server: &pb::Server) -> bool {
+    let syncs = server.sync.is_some_and(|sync| sync.running);
+    // If its sync fails, a failover waits only for a server that is in step.
+    server.in_step && (server.deposed.is_none() || syncs) || syncs && data.version < V6
+}
+
+/// The replicas that count; `None` until one has joined the in-sync set, or the leader has named a
+/// server of the group.
 #[must_use]
 pub fn of(data: &pb::State, group: &pb::Group) -> Option<pb::OwnReplicas> {
-    let counts = |server: &&pb::Server| {
-        let syncs = server.sync.is_some_and(|sync| sync.running);
-        // If its sync fails, a failover waits only for a server that is in step.
-        server.in_step && (server.deposed.is_none() || syncs) || syncs && data.version < V6
-    };
+    let set = in_sync::of(data, group);
+    let counts = |it: &&pb::Server| in_sync::is_counted(in_sync::membership(&set, &it.address));
     let (own, others): (Vec<_>, Vec<_>) = group.servers.iter().skip(1).partition(counts);
     let names = |servers: Vec<&pb::Server>| -> Vec<String> {
         servers.into_iter().map(|server| server.listed_as.clone()).collect()
     };
     let counts_outside = behaves_as(data) == V4;
     let ignored = if counts_outside { names(others) } else { Vec::new() };
-    let is_known = group.servers.iter().any(|server| !server.listed_as.is_empty());
+    let is_known = group.servers.iter().any(|server| !server.listed_as.is_empty())
+        || group.in_sync.is_some() && !own.is_empty();
     is_known.then(|| pb::OwnReplicas { names: names(own), counts_outside, ignored })
 }
 
@@ -100,6 +107,7 @@ mod tests {
     #[test]
     fn a_replica_that_a_failover_would_ignore_does_not_count() {
         let named = |name: &str, in_step| pb::Server {
+            address: name.into(),
             listed_as: name.into(),
             in_step,
             ..pb::Server::default()

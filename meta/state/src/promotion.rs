@@ -15,8 +15,8 @@
 use super::address::{self, Kind};
 use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
-use super::version::V4;
-use super::{actions, barrier, groups, identity, losses, placement_rules, reasons};
+use super::version::{V4, V7};
+use super::{actions, barrier, groups, identity, in_sync, losses, placement_rules, reasons};
 use codis_problems::reason;
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -99,6 +99,7 @@ pub(super) fn begin_failover(
     Refusal::unless(is_current, Code::EpochConflict, || {
         format!("a server of group {} was synced meanwhile: compare its servers again", group.id)
     })?;
+    change.in_sync_revision.map_or(Ok(()), |revision| in_sync::check_revision(group, revision))?;
     let compared = change.compared.clone();
     for (address, run_id) in &compared {
         groups::position(group, address)?;
@@ -170,7 +171,11 @@ pub(super) fn advance(
         }
         (pb::PromoteStep::Prepared, _) => Err(wrong_phase(id, "preparing")),
         (pb::PromoteStep::Finished, Phase::Prepared(_)) => {
+            let handed_over = promotion.failover.is_none().then(|| promotion.previous.clone());
             name_new_master(groups::get_mut(data, id), now);
+            if let Some(previous) = handed_over.filter(|_| data.version >= V7) {
+                in_sync::hand_over(data, id, &previous);
+            }
             if data.version >= V4 {
                 losses::of_promotion(data, change, now);
             }

@@ -16,7 +16,9 @@ use super::limits::SLOT_COUNT;
 use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
 use super::version;
-use super::{actions, goal, groups, identity, invariants, placement_rules, slots, topology, users};
+use super::{
+    actions, goal, groups, identity, in_sync, invariants, placement_rules, slots, topology, users,
+};
 
 /// For how many hours evidence counts if no slot is in doubt.
 const HOURS: u64 = 24;
@@ -99,6 +101,9 @@ pub(super) fn check(data: &mut pb::State, check: &pb::RestoreCheck) -> Result<()
     weigh(&mut next, restored, check);
     if let Some(replaced) = replaced {
         placement_rules::repeat_edits(&mut next, &replaced.rules, data);
+    }
+    if next.version >= version::V7 {
+        in_sync::follow(&mut next);
     }
     invariants::check(&next).map_err(|what| {
         Refusal::new(Code::InvalidValue, format!("the proxy's topology cannot be used: {what}"))
@@ -247,12 +252,17 @@ fn adopt_group(data: &mut pb::State, restored: &mut pb::Restored, found: &pb::To
         lead(groups::get_mut(data, found.id), server);
         restored.checked.retain(|group| *group != found.id);
     }
-    let write_acks = super::settings::write_acks(data, &data.groups[&found.id]);
+    let known = &data.groups[&found.id];
+    let is_same = super::settings::write_acks(data, known) == found.write_acks;
+    let write_acks = match found.has_auto_acks {
+        // Only the setting can be `auto`, and no topology has the settings.
+        Some(true) => None,
+        Some(false) if in_sync::is_auto(data, known) => Some(found.write_acks),
+        _ if is_same => known.write_acks,
+        _ => Some(found.write_acks),
+    };
     let group = groups::get_mut(data, found.id);
-    group.guarded |= found.guarded;
-    if write_acks != found.write_acks {
-        group.write_acks = Some(found.write_acks);
-    }
+    (group.guarded, group.write_acks) = (group.guarded || found.guarded, write_acks);
 }
 
 /// Removes a server from its group or from the pool. Returns its record for the group `id`.

@@ -180,6 +180,7 @@ fn merged(data: &pb::State, backup: &pb::State, now: u64) -> pb::State {
                 Some(reason!(CheckMasterAndSync { reason: rolled_back() }).into());
         }
     }
+    crate::in_sync::forget(&mut restored);
     restored.slots.iter_mut().filter(|slot| actions::is_preparing(slot)).for_each(roll_back);
     if let Some(placement) = &mut restored.placement {
         placement.leftovers_at.clear();

@@ -20,8 +20,6 @@ pub enum Setting {
     FailoverAfter,
     FailoverBusyWait,
     FailoverKeepDiverged,
-    FailoverLagWait,
-    FailoverMaxLag,
     MaintNotifications,
     MigrationMethod,
     MigrationParallelSlots,
@@ -52,6 +50,8 @@ pub enum Setting {
 pub enum Values {
     /// A whole number in this range.
     Number(u64, u64),
+    /// A whole number up to this one, or [`AUTO`].
+    NumberOrAuto(u64),
     /// A size in bytes in this range.
     Size(u64, u64),
     /// A time in microseconds in this range.
@@ -93,6 +93,9 @@ impl Spec {
     }
 }
 
+/// The value with which a number follows the state of each group.
+pub const AUTO: &str = "auto";
+
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 const HOUR: u64 = 3_600 * SECOND;
@@ -112,7 +115,7 @@ macro_rules! specs {
 }
 
 /// Every setting, sorted by name within its family.
-pub const SPECS: [Spec; 29] = specs! {
+pub const SPECS: [Spec; 27] = specs! {
     BarrierDeadline "barrier_deadline" Values::Time(100 * MS, 60 * SECOND), "2s",
         "How long clients of a slot wait at a barrier before the change is rolled back";
     FailoverAfter "failover_after" Values::Time(0, HOUR), "2s",
@@ -121,10 +124,6 @@ pub const SPECS: [Spec; 29] = specs! {
         "How long a master may be silent if a request that can take long was sent to it before";
     FailoverKeepDiverged "failover_keep_diverged" Values::Flag, "false",
         "Leave a replaced master alone whenever its data differs from that of the new master";
-    FailoverLagWait "failover_lag_wait" Values::Time(0, HOUR), "30s",
-        "How long a failover waits if it would lose more than `failover_max_lag`";
-    FailoverMaxLag "failover_max_lag" Values::Time(0, HOUR), "1s",
-        "Beyond this lag, a failover waits, and keeps the old master's data; 0 means no limit";
     MaintNotifications "maint_notifications" Values::Flag, "false",
         "A proxy that stops names another one to clients that ask";
     MigrationMethod "migration_method" Values::Choice(&["sync", "semi-async"]), "semi-async",
@@ -168,10 +167,10 @@ pub const SPECS: [Spec; 29] = specs! {
         "Passed on to the sentinels";
     SentinelClientReconfigScript "sentinel_client_reconfig_script" Values::Text, "",
         "Passed on to the sentinels";
-    WriteAcks "write_acks" Values::Number(0, WRITE_ACKS_MAX as u64), "0",
-        "How many replicas must confirm a write before the client gets its reply";
+    WriteAcks "write_acks" Values::NumberOrAuto(WRITE_ACKS_MAX as u64), "auto",
+        "How many replicas must confirm a write; with auto, one while the group has one in sync";
     WriteAcksTimeout "write_acks_timeout" Values::Time(10 * MS, 60 * SECOND), "1s",
-        "How long the replicas may take to confirm it; then the client gets an error";
+        "How long the replicas may take to confirm it before an error; with auto, 4 s are added";
 };
 
 /// Units of time in microseconds and of size in bytes, in descending order.
@@ -193,6 +192,7 @@ impl Values {
         let time = |micros| with_unit(micros, &TIME_UNITS);
         match *self {
             Self::Number(min, max) => phrase!(Numbers { min, max }),
+            Self::NumberOrAuto(max) => phrase!(NumbersOrAuto { max }),
             Self::Size(min, max) => phrase!(Sizes { min: size(min), max: size(max) }),
             Self::Time(min, max) => phrase!(Times { min: time(min), max: time(max) }),
             Self::Text => phrase!(Texts { bytes: TEXT_BYTES_MAX }),
@@ -221,6 +221,8 @@ impl Values {
                 let number = digits(text)?;
                 (*min..=*max).contains(&number).then(|| number.to_string())
             }
+            Self::NumberOrAuto(_) if text == AUTO => Some(text.into()),
+            Self::NumberOrAuto(max) => Self::Number(0, *max).canonical(text),
             Self::Size(min, max) => {
                 let bytes = parse_unit(text, &SIZE_UNITS, 1)?;
                 (*min..=*max).contains(&bytes).then(|| with_unit(bytes, &SIZE_UNITS))
@@ -274,12 +276,13 @@ pub fn text(data: &pb::State, setting: Setting) -> &str {
     data.settings.get(spec.name).map_or_else(|| spec.default_in(data), String::as_str)
 }
 
-/// The value of a number, of a size in bytes, or of a time in microseconds.
+/// The value of a number, of a size in bytes, or of a time in microseconds. [`AUTO`] is 0.
 #[must_use]
 pub fn number(data: &pb::State, setting: Setting) -> u64 {
     let text = text(data, setting);
     let value = match SPECS[setting as usize].values {
         Values::Number(..) => digits(text),
+        Values::NumberOrAuto(_) => digits(text).or(Some(0)),
         Values::Size(..) => parse_unit(text, &SIZE_UNITS, 1),
         Values::Time(..) => parse_unit(text, &TIME_UNITS, SECOND),
         Values::Flag | Values::Choice(_) | Values::Text => None,
@@ -287,7 +290,8 @@ pub fn number(data: &pb::State, setting: Setting) -> u64 {
     value.expect("the state holds numbers under the names of numbers")
 }
 
-/// How many replicas of a group must confirm a write before the client gets its reply.
+/// How many replicas of a group must confirm each write, even if it lacks them. With `auto` that is
+/// none: see [`crate::in_sync::acks`].
 #[must_use]
 pub fn write_acks(data: &pb::State, group: &pb::Group) -> u32 {
     let all = || u32::try_from(number(data, Setting::WriteAcks)).unwrap_or(WRITE_ACKS_MAX);

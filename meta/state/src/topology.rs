@@ -6,8 +6,12 @@ use std::collections::BTreeSet;
 
 use super::settings::{self, Setting};
 use super::{
-    migration, own_replicas, pairing, placement_rules, promotion, recovery, users, version,
+    in_sync, migration, own_replicas, pairing, placement_rules, promotion, recovery, users, version,
 };
+
+/// What `write_acks=auto` adds to `write_acks_timeout`. The leader needs it to take a dead replica
+/// out of the in-sync set, and may have to be elected first.
+const LEAVE_US: u64 = 4_000_000;
 
 /// The topology of `data`, at its epoch.
 #[must_use]
@@ -24,7 +28,10 @@ pub fn of(data: &pb::State) -> pb::Topology {
     for number in recovery::in_doubt(data) {
         slots[*number as usize] = slot(&pb::Slot::default(), &promoting, parked);
     }
-    let mut groups: Vec<_> = data.groups.values().filter_map(|one| group(data, one)).collect();
+    let runs = slots.chunk_by(|one, next| (one.from, one.to) == (next.from, next.to));
+    let used: BTreeSet<u32> = runs.flat_map(|run| [run[0].from, run[0].to]).collect();
+    let group = |one: &pb::Group| group(data, one, used.contains(&one.id));
+    let mut groups: Vec<_> = data.groups.values().filter_map(group).collect();
     if let Some(pairing) = data.pairing.as_ref().filter(|_| pairing::is_standby(data)) {
         groups = groups.into_iter().map(|group| of_standby(pairing, group)).collect();
         let is_changing = pairing::is_changing(data);
@@ -66,12 +73,15 @@ fn rules(data: &pb::State) -> pb::ProxyRules {
 }
 
 /// `None` for a group without servers, which cannot have slots.
-fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
+fn group(data: &pb::State, group: &pb::Group, is_used: bool) -> Option<pb::TopologyGroup> {
     let (master, others) = group.servers.split_first()?;
     // While the master is being changed, it is unknown whose data the other servers have.
     let others = if group.promotion.is_some() { &[] } else { others };
-    let write_acks = settings::write_acks(data, group);
-    let timeout_us = settings::number(data, Setting::WriteAcksTimeout);
+    let is_auto = in_sync::is_auto(data, group);
+    // Proxies ignore a group without slots, so the changes of its set need no epochs.
+    let write_acks = if is_auto && !is_used { 0 } else { in_sync::awaited_acks(data, group) };
+    let timeout_us =
+        settings::number(data, Setting::WriteAcksTimeout) + if is_auto { LEAVE_US } else { 0 };
     // Its process has turned out to be another server, and its name may lead to a third one.
     let has_no_process =
         data.version >= version::V5 && master.restarted && master.run_id.is_empty();
@@ -92,6 +102,7 @@ fn group(data: &pb::State, group: &pb::Group) -> Option<pb::TopologyGroup> {
         own_replicas: own_replicas::of(data, group).filter(|_| write_acks > 0),
         failing_over: data.version >= version::V5 && promotion::parks(group) && is_failover,
         copies: Vec::new(),
+        has_auto_acks: (data.version >= version::V7).then_some(is_auto),
     })
 }
 

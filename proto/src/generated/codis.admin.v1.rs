@@ -911,12 +911,21 @@ pub struct Group {
     /// Whether a server differs from the state, for example in its role, or could not be checked.
     #[prost(bool, tag = "6")]
     pub out_of_sync: bool,
-    /// How many replicas must confirm a write before the client gets its reply.
+    /// How many replicas must confirm each write, even if the group lacks them; 0 with `auto`.
     #[prost(uint32, tag = "8")]
     pub write_acks: u32,
     /// All its servers follow the leader of a standby. The first one serves the reads.
     #[prost(bool, tag = "9")]
     pub is_of_standby: bool,
+    /// Its `write_acks` is `auto`.
+    #[prost(bool, tag = "11")]
+    pub has_auto_acks: bool,
+    /// A failover would lose no acknowledged write now.
+    #[prost(bool, tag = "12")]
+    pub is_protected: bool,
+    /// Its master may evict any key, and none of its servers persists data.
+    #[prost(bool, tag = "13")]
+    pub is_cache: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Server {
@@ -950,6 +959,9 @@ pub struct Server {
     /// An operator has acknowledged that its configuration may lose data after a restart.
     #[prost(bool, tag = "11")]
     pub acknowledged: bool,
+    /// It is a member of its group's in-sync set, so it can replace the master.
+    #[prost(bool, tag = "13")]
+    pub is_in_sync: bool,
 }
 /// What a server reports about itself.
 #[derive(Clone, PartialEq, ::prost::Message)]

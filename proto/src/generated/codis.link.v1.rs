@@ -101,7 +101,7 @@ pub struct ProxyMessage {
     /// Only with `register`: its newest topology, which may be newer than a restored backup.
     #[prost(message, optional, tag = "8")]
     pub last_topology: ::core::option::Option<super::super::meta::v1::Topology>,
-    #[prost(oneof = "proxy_message::Body", tags = "1, 2, 3, 4, 6, 9, 10, 11")]
+    #[prost(oneof = "proxy_message::Body", tags = "1, 2, 3, 4, 6, 9, 10, 11, 12")]
     pub body: ::core::option::Option<proxy_message::Body>,
 }
 /// Nested message and enum types in `ProxyMessage`.
@@ -124,7 +124,19 @@ pub mod proxy_message {
         Scripts(super::Scripts),
         #[prost(message, tag = "11")]
         Demand(super::Demand),
+        #[prost(message, tag = "12")]
+        HeldWrites(super::HeldWrites),
     }
+}
+/// Writes that wait at a barrier after their clients have closed. A retry at any proxy waits for
+/// them. A proxy sends its own when they change, and repeats them. The leader answers each such
+/// message with those of all proxies, and sends that to all proxies of cluster version 7.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HeldWrites {
+    /// The CRC-32 of a user's name in the high half, and that of a key in the low half. There,
+    /// 0xffffffff stands for all keys.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub claims: ::prost::alloc::vec::Vec<u64>,
 }
 /// Lua scripts that clients may call by their digests. A proxy sends those that it has learned, and
 /// the leader passes them on to all proxies. Both begin a stream with all that they know.
@@ -675,7 +687,7 @@ pub struct Done {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberMessage {
-    #[prost(oneof = "member_message::Body", tags = "1, 2, 3, 4, 10, 20, 21, 22")]
+    #[prost(oneof = "member_message::Body", tags = "1, 2, 3, 4, 10, 20, 21, 22, 23")]
     pub body: ::core::option::Option<member_message::Body>,
 }
 /// Nested message and enum types in `MemberMessage`.
@@ -701,6 +713,8 @@ pub mod member_message {
         /// Only for a proxy that has sent a Demand.
         #[prost(message, tag = "22")]
         Shares(super::Shares),
+        #[prost(message, tag = "23")]
+        HeldWrites(super::HeldWrites),
     }
 }
 /// An operator's order to this proxy, which replies with Done.

@@ -1181,6 +1181,88 @@ pub struct Group {
     /// The epoch at which keys have last moved to it. Since cluster version 6.
     #[prost(uint64, tag = "16")]
     pub arrival_epoch: u64,
+    /// Not set until a replica has joined. Since cluster version 7.
+    #[prost(message, optional, tag = "18")]
+    pub in_sync: ::core::option::Option<InSyncSet>,
+    /// Its master may evict any key, and none of its servers persists data. Since cluster version 7.
+    #[prost(bool, tag = "19")]
+    pub is_cache: bool,
+}
+/// The replicas of a group that confirm its writes, and may replace its master.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct InSyncSet {
+    /// By address.
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub replicas: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        in_sync_set::Replica,
+    >,
+    /// The master, and how many replicas had to confirm a write, when the set last changed.
+    #[prost(string, tag = "2")]
+    pub master: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub acks: u32,
+    /// How often it has changed.
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+    /// From this epoch on, topologies count the replicas that are counted now.
+    #[prost(uint64, tag = "5")]
+    pub epoch: u64,
+}
+/// Nested message and enum types in `InSyncSet`.
+pub mod in_sync_set {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Replica {
+        #[prost(enumeration = "Membership", tag = "1")]
+        pub membership: i32,
+        /// The process that has got this membership.
+        #[prost(string, tag = "2")]
+        pub run_id: ::prost::alloc::string::String,
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Membership {
+        Out = 0,
+        /// Proxies count its confirmations, but it may lack earlier writes.
+        Joining = 1,
+        Member = 2,
+        /// Only proxies with an older topology count it. It may have confirmed writes that others lack.
+        Leaving = 3,
+    }
+    impl Membership {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Out => "MEMBERSHIP_OUT",
+                Self::Joining => "MEMBERSHIP_JOINING",
+                Self::Member => "MEMBERSHIP_MEMBER",
+                Self::Leaving => "MEMBERSHIP_LEAVING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "MEMBERSHIP_OUT" => Some(Self::Out),
+                "MEMBERSHIP_JOINING" => Some(Self::Joining),
+                "MEMBERSHIP_MEMBER" => Some(Self::Member),
+                "MEMBERSHIP_LEAVING" => Some(Self::Leaving),
+                _ => None,
+            }
+        }
+    }
 }
 /// A removal of old copies. It is undone if the group goes back to older data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1252,7 +1334,7 @@ pub struct Server {
     #[prost(string, tag = "6")]
     pub run_id: ::prost::alloc::string::String,
     /// Whether the replica has followed the group's master closely since both were last seen. Only
-    /// such a replica is promoted automatically.
+    /// such a replica can join `Group.in_sync`.
     #[prost(bool, tag = "7")]
     pub in_step: bool,
     /// Set while the server may have writes that the group's master does not have.
@@ -1286,8 +1368,7 @@ pub struct Server {
     /// An operator has acknowledged that its configuration may lose data after a restart.
     #[prost(bool, tag = "15")]
     pub acknowledged: bool,
-    /// While it is in step but lags: the tick of its master. A new leader could not find that out once
-    /// the master is down. Otherwise 0.
+    /// Until cluster version 6: the tick of its master while it was in step but lagged. Otherwise 0.
     #[prost(uint64, tag = "16")]
     pub awaited_tick: u64,
     /// The following exist since cluster version 5.
@@ -1331,8 +1412,7 @@ pub struct Deposed {
     /// promotion that was aborted, or did not answer when the group got a new master.
     #[prost(bool, tag = "5")]
     pub spare: bool,
-    /// It has writes that its successor lacks, and is not synced until an operator asks for it
-    /// (`failover_max_lag`, `failover_keep_diverged`).
+    /// It has writes that its successor lacks, and is not synced until an operator asks for it.
     #[prost(bool, tag = "6")]
     pub kept: bool,
     /// It did not answer when the group got a new master. Unlike other spare servers, it may lack much
@@ -1673,6 +1753,9 @@ pub struct TopologyGroup {
     /// Set under cluster version 6, for its proxies: keys that scripts must not use on this group.
     #[prost(message, repeated, tag = "14")]
     pub copies: ::prost::alloc::vec::Vec<Copies>,
+    /// Whether `write_acks` follows the group's in-sync set. Set from cluster version 7 on.
+    #[prost(bool, optional, tag = "15")]
+    pub has_auto_acks: ::core::option::Option<bool>,
 }
 /// Where a group may have copies of other groups' keys. A move overwrites or deletes these.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1913,7 +1996,7 @@ pub struct Command {
     pub goal_step: ::core::option::Option<GoalStep>,
     #[prost(
         oneof = "command::Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75, 76, 77, 78, 79, 80, 81, 82, 83"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 74, 75, 76, 77, 78, 79, 80, 81, 82, 83, 84"
     )]
     pub change: ::core::option::Option<command::Change>,
 }
@@ -2064,6 +2147,72 @@ pub mod command {
         MaintenanceBegin(super::MaintenanceBegin),
         #[prost(message, tag = "83")]
         MaintenanceEnd(super::MaintenanceEnd),
+        #[prost(message, tag = "84")]
+        InSyncChange(super::InSyncChange),
+    }
+}
+/// Changes the in-sync set of a group. Since cluster version 7.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct InSyncChange {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// Refused if the set has another revision.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    #[prost(enumeration = "in_sync_change::Step", tag = "3")]
+    pub step: i32,
+    /// The run ids of the replicas, by address.
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub replicas: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// Nested message and enum types in `InSyncChange`.
+pub mod in_sync_change {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Step {
+        Unspecified = 0,
+        Join = 1,
+        Leave = 2,
+        /// These are all replicas that proxies count. They have reached an offset that their master had
+        /// after the barrier.
+        Settle = 3,
+    }
+    impl Step {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STEP_UNSPECIFIED",
+                Self::Join => "STEP_JOIN",
+                Self::Leave => "STEP_LEAVE",
+                Self::Settle => "STEP_SETTLE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STEP_UNSPECIFIED" => Some(Self::Unspecified),
+                "STEP_JOIN" => Some(Self::Join),
+                "STEP_LEAVE" => Some(Self::Leave),
+                "STEP_SETTLE" => Some(Self::Settle),
+                _ => None,
+            }
+        }
     }
 }
 /// Begins or prolongs a maintenance, as `CheckMaintenance` has returned it. Since cluster version 6.
@@ -2304,6 +2453,9 @@ pub struct ServersSeen {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// As in `Group.is_cache`, by the group's id. Since cluster version 7.
+    #[prost(btree_map = "uint32, bool", tag = "14")]
+    pub caches: ::prost::alloc::collections::BTreeMap<u32, bool>,
 }
 /// The process of one server now answers under the address of another server, and no longer under
 /// its own. Since cluster version 5.
@@ -2728,6 +2880,10 @@ pub struct GroupFailover {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Set if the target was chosen by the in-sync set: refused if that has another revision. Since
+    /// cluster version 7.
+    #[prost(uint64, optional, tag = "19")]
+    pub in_sync_revision: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupPromoteAdvance {

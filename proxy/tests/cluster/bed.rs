@@ -150,8 +150,8 @@ impl Bed {
             .shards(cores().min(SHARDS))
     }
 
-    /// Adds each group's second server, makes it a replica, and waits until the groups are guarded.
-    /// The leader does that at its next tick. It raises the epoch, and restarts a move's copy.
+    /// Adds each group's second server, makes it a replica, and waits until it is in sync and
+    /// the group is guarded. Both raise the epoch, and the latter restarts a move's copy.
     pub fn sync(&self) {
         for (gid, [_, replica]) in (1..).zip(&self.servers) {
             let address = replica.address();
@@ -162,6 +162,7 @@ impl Bed {
             let state = self.state();
             state.groups.values().all(|group| group.guarded || group.servers.len() < 2)
         });
+        self.admin.await_in_sync(&Vec::from_iter(self.servers.iter().map(|it| it[1].address())));
     }
 
     /// The replicated state, from a backup: no other command shows all of it.

@@ -150,12 +150,11 @@ fn servers_that_get_each_others_addresses_keep_their_data_and_their_groups() {
     let mut named = Named::start(false);
     expect_failovers(&named.cluster.admin);
     named.restart(&ROTATED, true);
-    named.until_status_has("ReplicaOfAnotherGroup");
-    // The names of both replicas lead to their masters' data, which is recent enough.
-    named.write("early");
+    // The replicas have restarted, so their masters may have confirmed writes that they lack.
+    named.until_status_has("FailoverWaits");
     point(&mut named.names, &ROTATED);
     named.until_it_replicates();
-    named.expect("early");
+    named.expect("first");
     named.write("late");
     named.restart_member();
     named.until_it_replicates();

@@ -17,10 +17,6 @@ fn replicated() -> Bed {
     for [_, replica] in &bed.servers {
         eventually("it follows", || info(replica, "master_link_status") == "up");
     }
-    // A replica that has only its snapshot may be too old to take over.
-    eventually("the replicas are in step", || {
-        bed.state().groups.values().all(|group| group.servers[1].in_step)
-    });
     bed
 }
 

@@ -115,8 +115,7 @@ fn no_confirmed_write_is_lost_with_a_master_that_is_killed_under_load() {
     let third = Redis::start_with(RedisOptions::default());
     bed.admin.run(&format!("group add --gid 1 --addr {}", third.address()));
     bed.admin.run(&format!("group sync --addr {} --confirm", third.address()));
-    bed.admin.run("config set write_acks=1");
-    wait_for_settings(&bed);
+    bed.admin.await_in_sync(&[third.address()]);
     let addresses = [0, 1].map(|place: usize| bed.proxies[place].address());
     let (ends, count) = (AtomicBool::new(false), AtomicUsize::new(0));
     let write = |writer: usize| {
@@ -156,6 +155,35 @@ fn no_confirmed_write_is_lost_with_a_master_that_is_killed_under_load() {
     let mut client = bed.proxies[0].client();
     let lost = |key: &&String| client.call(&["GET", key]) != Value::bulk("value");
     assert_eq!(confirmed.iter().filter(lost).collect::<Vec<_>>(), Vec::<&String>::new());
+}
+
+#[test]
+fn by_default_writes_go_on_without_a_frozen_replica_which_then_does_not_take_over() {
+    let mut bed = Bed::start(1);
+    assert_eq!(bed.servers[0][0].client().call(&["CONFIG", "SET", "save", "3600 1"]), Value::ok());
+    bed.sync();
+    let (key, mut client) = (key_of(0), bed.proxies[0].client());
+    let says = |bed: &Bed, words: &str| bed.admin.try_run("status").out.contains(words);
+    eventually("it is protected", || says(&bed, "groups 1-2 are protected against lost writes"));
+    assert_eq!(client.call(&["SET", &key, "first"]), Value::ok());
+    let [master, replica] = &bed.servers[0];
+    assert_eq!(replica.client().call(&["GET", &key]).text(), "first");
+    replica.process().freeze();
+    assert_eq!(client.call(&["SET", &key, "second"]), Value::ok());
+    assert!(says(&bed, "group 1 is without a replica in sync"));
+
+    // What the replica has not read is lost with its link.
+    master.client().run("CLIENT KILL TYPE replica");
+    assert_eq!(client.call(&["SET", &key, "third"]), Value::ok());
+    let (snapshot, successor) = (master.snapshot(), replica.address());
+    expect_failovers(&bed.admin);
+    bed.servers[0][0].kill();
+    bed.servers[0][1].process().thaw();
+    let cure = format!("group promote --gid 1 --addr {successor} --force");
+    eventually("the group waits", || says(&bed, "was not in sync") && says(&bed, &cure));
+    bed.servers[0][0].restart_with(Some(&snapshot));
+    eventually("it serves again", || client.call(&["GET", &key]) == Value::bulk("third"));
+    bed.admin.await_in_sync(&[successor]);
 }
 
 #[test]

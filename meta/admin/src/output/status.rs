@@ -69,6 +69,7 @@ fn facts(status: &api::Status) -> Vec<String> {
     let is_news =
         |it: &&api::Survival| status.severe_warnings == 0 || !it.fatal.iter().any(has_failed);
     lines.extend(status.survival.iter().filter(is_news).map(|survival| survival.text.clone()));
+    lines.extend(status.groups.as_ref().and_then(|all| tables::protection(&all.groups)));
     if !status.sentinels.is_empty() {
         lines.push(format!("sentinels: {}", status.sentinels.join(", ")));
     }

@@ -144,6 +144,30 @@ pub(super) fn servers(groups: &[api::Group]) -> Table {
     table
 }
 
+/// Which groups would lose no acknowledged write in a failover now, and why the others would. `None`
+/// if no group with slots has a replica.
+pub(super) fn protection(groups: &[api::Group]) -> Option<String> {
+    let state = |group: &api::Group| match group {
+        api::Group { is_protected: true, .. } => "protected against lost writes",
+        _ if group.servers.len() < 2 => "without a replica",
+        api::Group { has_auto_acks: false, write_acks: 0, .. } => "asynchronous",
+        api::Group { has_auto_acks: true, is_cache: true, .. } => "asynchronous, as a cache",
+        _ if group.servers.iter().any(|it| it.is_in_sync) => "left to the choice of sentinels",
+        _ => "without a replica in sync",
+    };
+    let serving = || groups.iter().filter(|group| group.slots > 0 && !group.is_of_standby);
+    let mut by_state = BTreeMap::<_, Vec<u32>>::new();
+    for group in serving() {
+        by_state.entry((!group.is_protected, state(group))).or_default().push(group.gid);
+    }
+    let part = |((_, state), ids): ((bool, &str), Vec<u32>)| match ids[..] {
+        [id] => format!("group {id} is {state}"),
+        _ => format!("groups {} are {state}", ranges(ids)),
+    };
+    let has_replicas = serving().any(|group| group.servers.len() > 1);
+    has_replicas.then(|| Vec::from_iter(by_state.into_iter().map(part)).join("; "))
+}
+
 /// The groups with their servers, followed by what is wrong with these, and the latest promotions.
 pub(crate) fn groups(groups: &[api::Group]) -> String {
     let mut text =

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use codis_proto::meta::v1 as pb;
+use codis_proto::meta::v1::in_sync_change;
 use parking_lot::Mutex;
 use pb::SlotStep;
 use pb::command::Change;
@@ -69,6 +70,7 @@ impl History {
 fn is_for_history(command: &pb::Command) -> bool {
     match &command.change {
         Some(Change::SlotActionAdvance(step)) => step.step() == SlotStep::GiveUp,
+        Some(Change::InSyncChange(change)) => change.step() != in_sync_change::Step::Join,
         Some(Change::PairingChange(change)) => match &change.step {
             Some(Step::Release(release)) => release.is_last,
             Some(Step::Serve(serve)) => !serve.runs.is_empty(),

@@ -199,6 +199,21 @@ async fn record<M: Member, S>(context: &Context<M, S>, change: Change) -> Result
     context.member.step(change, 0).await.map(drop)
 }
 
+/// Lets replicas join or leave the in-sync set.
+pub(super) async fn change_in_sync<M: Member, S>(
+    context: &Context<M, S>,
+    change: pb::InSyncChange,
+) -> Result<Vec<Note>, Lost> {
+    let is_made = context.member.step(Change::InSyncChange(change.clone()), 0).await?.is_ok();
+    let have_left = is_made && change.step() == pb::in_sync_change::Step::Leave;
+    let note = |address: String| {
+        let group = change.group;
+        tracing::warn!("{address} has left the in-sync set of group {group}: it does not keep up");
+        Note::Left(address)
+    };
+    Ok(change.replicas.keys().filter(|_| have_left).cloned().map(note).collect())
+}
+
 async fn record_loss<M: Member, S>(
     context: &Context<M, S>,
     group: &Group,
@@ -332,7 +347,7 @@ async fn fail_over<M: Member, S: Masters>(
     how: pb::GroupFailover,
 ) -> Result<(), Lost> {
     let Some(now) = unchanged(context, group).await? else { return Ok(()) };
-    let Successor { address: target, data, donor, loss } = successor;
+    let Successor { address: target, data, donor, loss, .. } = successor;
     let (tick, acks) = data.stored();
     let (id, master, reason) = (group.id, &group.master.address, how.reason_code.to_reason());
     let lag_ms = loss.and_then(|loss| loss.lag_ms).filter(|ms| *ms > 0);
@@ -341,6 +356,7 @@ async fn fail_over<M: Member, S: Masters>(
     let said = format!("group {id}: {target} replaces its master {master}: {reason}{lacks}");
     let twice = problem!(SuccessorTwice { server: master, group: id, successor: target, reason });
     let (sync_steps, donor) = (group.sync_steps, donor.unwrap_or_default());
+    let how = pb::GroupFailover { in_sync_revision: Some(group.in_sync.revision), ..how };
     let change =
         pb::GroupFailover { group: id, target, tick, acks, sync_steps, donor, loss, ..how };
     match context.member.step(Change::GroupFailover(change), now.epoch).await? {

@@ -7,6 +7,7 @@ use codis_conventions::reserved::StandbyLabel;
 use codis_proto::meta::v1 as pb;
 use codis_service::names::is_name;
 use codis_state::barrier;
+use codis_state::in_sync::{self, Membership};
 use codis_state::settings::{self, Setting};
 
 use crate::server::{Observation, Polled};
@@ -42,11 +43,17 @@ pub(crate) struct Group {
     /// The setting `failover_busy_wait`.
     pub(crate) busy_wait: Duration,
     pub(crate) keep_diverged: bool,
-    /// The settings `failover_max_lag`, which may have no limit, and `failover_lag_wait`.
-    pub(crate) lag_max: Option<Duration>,
-    pub(crate) lag_wait: Duration,
-    /// How many replicas must confirm a write before the client gets its reply.
+    pub(crate) in_sync: pb::InSyncSet,
+    /// False until an upgrade has finished. The members are then the replicas in step.
+    pub(crate) stores_in_sync: bool,
+    /// How many replicas confirm each write while the set has a member.
     pub(crate) acks: u32,
+    /// How many must do so in any case.
+    pub(crate) minimum_acks: u32,
+    /// See `Group.is_cache`.
+    pub(crate) is_stored_as_cache: bool,
+    /// An operator has accepted that a new master evicts keys.
+    pub(crate) accepts_small_master: bool,
     /// See `Group.sync_steps`.
     pub(crate) sync_steps: u64,
     /// See `Group.restarted_run_id`.
@@ -80,10 +87,14 @@ impl Group {
             epoch: state.epoch,
             after: time(Setting::FailoverAfter),
             busy_wait: time(Setting::FailoverBusyWait),
-            lag_max: Some(time(Setting::FailoverMaxLag)).filter(|lag| !lag.is_zero()),
-            lag_wait: time(Setting::FailoverLagWait),
             keep_diverged: settings::flag(state, Setting::FailoverKeepDiverged),
-            acks: settings::write_acks(state, group),
+            in_sync: in_sync::of(state, group).into_owned(),
+            stores_in_sync: codis_state::version::is_upgraded(state),
+            acks: in_sync::acks(state, group),
+            minimum_acks: settings::write_acks(state, group),
+            is_stored_as_cache: group.is_cache,
+            accepts_small_master: !state.acknowledged_risks.is_empty()
+                && !crate::risks::must_fit_successor(state, id),
             sync_steps: group.sync_steps,
             restarted_run_id: group.restarted_run_id.clone(),
             has_sentinels: !state.sentinels.is_empty(),
@@ -119,20 +130,48 @@ impl Group {
             || !self.master.run_id.is_empty() && !master.is_run(&self.master.run_id)
     }
 
-    /// Whether it is set up to lose its data: no server that the leader has seen has persistence,
-    /// and no replica confirms writes.
-    pub(crate) fn is_cache(&self, poll: &BTreeMap<String, Polled>) -> bool {
+    /// Whether it prefers any master to an outage.
+    pub(crate) fn always_fails_over(&self) -> bool {
+        self.is_stored_as_cache && self.acks == 0
+    }
+
+    /// Whether it is set up to lose its data: it has no persistence, and needs no replica.
+    pub(crate) fn is_volatile(&self, poll: &BTreeMap<String, Polled>) -> bool {
+        self.minimum_acks == 0 && !self.may_persist(poll)
+    }
+
+    /// Whether a server that the leader has seen may have persistence.
+    pub(crate) fn may_persist(&self, poll: &BTreeMap<String, Polled>) -> bool {
         let polled =
             self.replicas.iter().chain([&self.master]).filter_map(|it| poll.get(&it.address));
         let mut seen = polled.map(|polled| &polled.last).filter(|seen| seen.unix_ms > 0);
-        self.acks == 0 && !seen.any(Observation::may_persist)
+        seen.any(Observation::may_persist)
+    }
+
+    pub(crate) fn membership(&self, address: &str) -> Membership {
+        in_sync::membership(&self.in_sync, address)
+    }
+
+    /// The command that takes a step with these replicas of the in-sync set.
+    pub(crate) fn in_sync_change(
+        &self,
+        step: pb::in_sync_change::Step,
+        replicas: Vec<&pb::Server>,
+    ) -> pb::InSyncChange {
+        let replicas = replicas.iter().map(|it| (it.address.clone(), it.run_id.clone())).collect();
+        let (group, revision) = (self.id, self.in_sync.revision);
+        pb::InSyncChange { group, revision, step: step.into(), replicas }
+    }
+
+    /// The replicas that may have confirmed writes.
+    fn witnesses(&self) -> impl Iterator<Item = &pb::Server> {
+        self.replicas.iter().filter(|it| self.membership(&it.address) != Membership::Out)
     }
 
     /// Whether an outside replica may confirm writes in the place of one of its own. Where there
     /// are outside replicas, the master has a name too.
     pub(crate) fn has_indistinct_replica(&self) -> bool {
-        let is_unnamed = |it: &pb::Server| it.in_step && it.listed_as.is_empty();
-        !self.master.listed_as.is_empty() && self.replicas.iter().any(is_unnamed)
+        !self.master.listed_as.is_empty() && self.witnesses().any(|it| it.listed_as.is_empty())
     }
 
     /// Whether a replica that confirms writes may return to the master after it was cut off. The
@@ -140,7 +179,7 @@ impl Group {
     /// keeps what it confirms.
     pub(crate) fn may_relink(&self, successor: &str) -> bool {
         let has_open_sync = |it: &pb::Server| it.sync.is_some() || it.sync_failure_code.is_some();
-        self.replicas.iter().any(|it| it.address != successor && it.in_step && has_open_sync(it))
+        self.witnesses().any(|it| it.address != successor && has_open_sync(it))
     }
 
     pub(crate) fn has_server(&self, address: &str) -> bool {

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::decide::lineage::{Last, first_tick, saved_tick};
 use super::group::Group;
 use super::observe::{Facts, Votes};
+use super::pace::Paces;
 use crate::server::Observation;
 
 /// See the module documentation.
@@ -36,6 +37,8 @@ pub(crate) struct Master {
     pub(crate) run_id: String,
     /// How far its data had come.
     pub(crate) last: Last,
+    /// How far its replicas had come.
+    pub(crate) paces: Paces,
     /// The lowest tick that may be written; see [`first_tick`].
     pub(crate) tick_min: u64,
     pub(crate) ticked: Instant,
@@ -83,6 +86,8 @@ pub(crate) enum Note {
     Waits,
     /// A replica has this tick, which the master lacks. The replica may stop answering.
     Outdated(u64),
+    /// The replica at this address has left the in-sync set.
+    Left(String),
     Synced {
         address: String,
         run_id: String,
@@ -123,6 +128,7 @@ impl Master {
             outage: Outage::default(),
             run_id: String::new(),
             last: Last::default(),
+            paces: Paces::default(),
             tick_min: 0,
             ticked: now,
             changed: None,
@@ -212,6 +218,7 @@ impl Memory {
                 master.last.is_lower_bound |= master.last.tick == 0;
                 (master.last.tick, master.waits) = (master.last.tick.max(tick), None);
             }
+            Note::Left(address) => master.paces.note_leave(address, now),
             Note::Synced { address, run_id } => {
                 self.servers.entry(address).or_default().synced = Some((now, run_id));
             }

@@ -7,11 +7,14 @@
 //!               ▲─────────┘ questions
 //! ```
 //!
-//! One task per group makes a pass twice a second, ten times a second while its master is not
+//! One task per group makes a pass two or three times a second, ten times while its master is not
 //! healthy, and at once when a proxy loses that master. [`observe`] gathers facts, the pure rules
 //! of [`decide`] turn them into actions, and [`act`] carries these out. A change that takes several
 //! steps becomes a promotion or a sync in the state, so that any leader can continue it.
 //! [`inquiry`] answers the rules' questions, and has servers repaired on the way.
+//!
+//! **The in-sync set** says which replicas may take over. Each pass decides by their [`pace`] which
+//! of them join or leave it, and another task then [`settle`]s it.
 //!
 //! **Ticks.** Once a second the leader raises a number under a reserved key of each master. It is
 //! replicated and saved like any other write, so it shows how recent a server's data is, also after
@@ -43,6 +46,8 @@ pub(crate) mod group;
 pub(crate) mod inquiry;
 mod memory;
 pub(crate) mod observe;
+mod pace;
+pub(crate) mod settle;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +72,9 @@ use observe::Health;
 const PASS_EVERY: Duration = Duration::from_millis(500);
 const PASS_EVERY_ILL: Duration = Duration::from_millis(100);
 
+/// The same while writes wait for replicas. A dead one holds them until the next pass.
+const PASS_EVERY_CONFIRMING: Duration = Duration::from_millis(335);
+
 /// Pauses of healthy groups end on a common grid, so that one wake-up of a thread serves many.
 const GRID_MS: u64 = 10;
 
@@ -83,9 +91,11 @@ fn groups_with_a_master(state: &pb::State) -> Vec<u32> {
     groups.map(|group| group.id).collect()
 }
 
-/// When a healthy group is due again: at the first point of the grid after [`PASS_EVERY`].
-fn next_pass(origin: Instant, now: Instant) -> Instant {
-    let due_ms = (now + PASS_EVERY - origin).as_nanos().div_ceil(1_000_000) as u64;
+/// When a healthy group is due again: at the first point of the grid after its pause.
+fn next_pass(group: &Group, origin: Instant, now: Instant) -> Instant {
+    let confirms = group.acks > 0 && !group.in_sync.replicas.is_empty();
+    let pause = if confirms { PASS_EVERY_CONFIRMING } else { PASS_EVERY };
+    let due_ms = (now + pause - origin).as_nanos().div_ceil(1_000_000) as u64;
     origin + Duration::from_millis(due_ms.next_multiple_of(GRID_MS))
 }
 
@@ -109,7 +119,7 @@ async fn watch<M: Member, S: Masters>(context: Arc<Context<M, S>>, id: u32, orig
             group.promotion.is_none() && pass(&context, &group, &mut memory).await.unwrap_or(false);
         match is_healthy {
             true => {
-                let due = next_pass(origin, Instant::now());
+                let due = next_pass(&group, origin, Instant::now());
                 context.reports.await_silence(&group.master.address, due).await;
             }
             false => sleep(PASS_EVERY_ILL).await,
@@ -130,6 +140,13 @@ async fn pass<M: Member, S: Masters>(
     memory.read_disk(&facts);
     if health == Health::Ticked {
         memory.read_poll(group, &facts);
+    }
+    // First, because writes may wait for it, and the other rules may wait for silent servers.
+    if matches!(health, Health::Healthy | Health::Ticked)
+        && let Some(change) = decide::in_sync::decide(Inputs { group, memory, facts: &facts })
+    {
+        let notes = act::change_in_sync(context, change).await?;
+        notes.into_iter().for_each(|note| memory.note(note, Instant::now()));
     }
     loop {
         let known = &*memory;
@@ -182,8 +199,10 @@ mod tests {
     #[test]
     fn passes_are_due_together_and_never_early() {
         let origin = Instant::now();
-        let due_ms =
-            |us| (next_pass(origin, origin + Duration::from_micros(us)) - origin).as_millis();
+        let due_ms = |us| {
+            (next_pass(&Group::default(), origin, origin + Duration::from_micros(us)) - origin)
+                .as_millis()
+        };
         assert_eq!([0, 1, 9_999, 10_000, 10_001].map(due_ms), [500, 510, 510, 510, 520]);
     }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::barrier::{self, Waiting};
-use codis_state::placement_rules::groups_with_slots;
 use codis_state::settings::{self, Setting};
 use futures_util::future::{Either, select};
 use tokio::time::{Instant, sleep};
@@ -99,17 +98,18 @@ pub(crate) async fn bring_about<M: Member, S: Servers, Slept: Future<Output = ()
     Ok(None)
 }
 
-/// Completes the barrier at `epoch` for all groups with slots. The result is the reason to give it
-/// up, if any.
+/// Completes the barrier at `epoch` for these `groups`. The result is the reason to give it up, if
+/// any.
 pub(crate) async fn pass(
     member: &impl Member,
     servers: &impl Masters,
     epoch: u64,
+    groups: impl Fn(&pb::State) -> BTreeSet<u32> + Copy + Send + 'static,
 ) -> Result<Option<Reason>, Lost> {
     let (began, mut fencing) = (Instant::now(), Fencing::default());
     loop {
         let applied = member.applied();
-        let read = move |state: &pb::State| Barrier::of(state, epoch, &groups_with_slots(state));
+        let read = move |state: &pb::State| Barrier::of(state, epoch, &groups(state));
         let mut barrier = member.read_stale(read).await?;
         if barrier.is_over() {
             return Ok(None);

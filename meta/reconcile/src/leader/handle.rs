@@ -122,7 +122,13 @@ impl Operations for Reconciler {
     }
 
     async fn pass_barrier(&self, epoch: u64) -> Result<()> {
-        let failure = barriers::pass(&self.context.member, &self.context.servers, epoch).await?;
+        let failure = barriers::pass(
+            &self.context.member,
+            &self.context.servers,
+            epoch,
+            codis_state::placement_rules::groups_with_slots,
+        )
+        .await?;
         failure.map_or(Ok(()), |reason| Err(reason.into()))
     }
 

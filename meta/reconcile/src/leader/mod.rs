@@ -132,6 +132,7 @@ pub(crate) async fn lead<M: Member, S: Masters>(context: &Arc<Context<M, S>>, te
         poll::run(context),
         fence::run(context),
         failover::run(context),
+        failover::settle::run(context),
         drive_groups(context, term)
     );
 }

@@ -7,7 +7,7 @@ use codis_conventions::info::Replication;
 use codis_conventions::reserved::{ACKS_KEY, COUNT_ACKS};
 use codis_proto::meta::v1 as pb;
 use codis_state::maintenance;
-use codis_state::own_replicas;
+use codis_state::{in_sync, own_replicas};
 use futures_util::future::join_all;
 
 use super::link::{CALL_MAX, Link, visit_replica};
@@ -141,8 +141,13 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         let group = target.group;
         let own = move |state: &pb::State| match safe {
             Safe::InAof => None,
-            Safe::AtReplica => own_replicas::all_of(state.groups.get(&group)?),
-            Safe::AtReplicas(_) => own_replicas::of(state, state.groups.get(&group)?),
+            // A replica that joins the in-sync set later gets these keys first.
+            Safe::AtReplica if in_sync::awaited_acks(state, state.groups.get(&group)?) == 0 => {
+                own_replicas::all_of(state.groups.get(&group)?)
+            }
+            Safe::AtReplica | Safe::AtReplicas(_) => {
+                own_replicas::of(state, state.groups.get(&group)?)
+            }
         };
         let distance = self.distance([target.address.as_str()].into_iter());
         let most = distance.barrier(WAIT_MAX.min(rules.deadline));

@@ -397,7 +397,7 @@ async fn name_target<M: Member, S: Masters>(
     let last = pb::GroupPromoteAdvance {
         unchecked_tick: is_unchecked.then_some(admission.seen().tick),
         keys,
-        is_cache: !admission.seen().may_persist() && view.servers.is_cache(&poll),
+        is_cache: !admission.seen().may_persist() && view.servers.is_volatile(&poll),
         // Servers that cannot be paused take up to a second to connect, which clients would feel.
         holds_clients: !view.is_failover
             && (attempt.stream != Stream::Unstoppable || admission.seen().min_replicas().is_some()),

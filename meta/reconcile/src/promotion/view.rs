@@ -9,7 +9,6 @@ use pb::promotion::Phase;
 
 use crate::failover::group::Group;
 use crate::fence::barriers;
-use crate::risks;
 use crate::server::recency::Recency;
 use crate::server::versions::can_follow;
 use crate::server::{Observation, Polled, is_incomplete};
@@ -43,8 +42,6 @@ pub(super) struct View {
     pub(super) compared: BTreeMap<String, String>,
     /// The previous master of a failover is shutting down, and still answers.
     pub(super) shutdown: bool,
-    /// Nobody has accepted that the target evicts keys as the master.
-    must_fit: bool,
     /// The epoch of the whole state.
     pub(super) state_epoch: u64,
 }
@@ -76,7 +73,6 @@ impl View {
             cut_off: promotion.failover.as_ref().is_some_and(|failover| failover.cut_off),
             compared: promotion.failover.iter().flat_map(|it| it.compared.clone()).collect(),
             shutdown: promotion.failover.as_ref().is_some_and(|failover| failover.shutdown),
-            must_fit: risks::must_fit_successor(state, id),
             state_epoch: state.epoch,
         })
     }
@@ -126,7 +122,8 @@ impl View {
         master: &Observation,
         target: &Observation,
     ) -> Result<(), Reason> {
-        match self.must_fit && !master.is_stopping() && target.is_too_small_beside(master) {
+        let must_fit = !self.servers.accepts_small_master && !master.is_stopping();
+        match must_fit && target.is_too_small_beside(master) {
             true => Err(reason!(SuccessorTooSmall { server: self.target, group: self.group })),
             false => Ok(()),
         }
@@ -152,7 +149,7 @@ impl View {
         target: &Observation,
         polls: &BTreeMap<String, Polled>,
     ) -> Result<(), Reason> {
-        let needed = u64::from(self.servers.acks).max(target.min_replicas().unwrap_or(0));
+        let needed = u64::from(self.servers.minimum_acks).max(target.min_replicas().unwrap_or(0));
         let others = self.servers.replicas.iter().filter(|it| it.address != self.target);
         // A server that is down, or is a master with keys of its own, follows neither of the two.
         let follow = others.filter_map(|server| match polls.get(&server.address) {

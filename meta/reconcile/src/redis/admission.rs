@@ -58,8 +58,8 @@ const RIGHTS: [&str; 4] = ["+psync", "+sync", "+replconf", "+ping"];
 
 /// The position of a master. Without a backlog, its offset stands still.
 fn offset_in(info: &Replication) -> Option<Offset> {
-    let position = info.position().filter(|_| info.has_backlog == Some(true))?;
-    Some(Offset { replication_id: position.id.to_owned(), bytes: position.offset })
+    let bytes = info.offset.filter(|_| info.has_backlog == Some(true))?;
+    Some(Offset { replication_id: info.id.clone().unwrap_or_default(), bytes })
 }
 
 /// Makes a replica follow its master as [`USER`], with this password.
@@ -205,19 +205,20 @@ impl RedisServers {
         }
         // A writable replica would accept the tick.
         if !replication.is_master() {
-            return Ok(HealthCheck::Answers { run_id: String::new(), tick: None, offset: None });
+            return Ok(HealthCheck::WITHOUT_MASTER);
         }
         if persistence.is_loading == Some(true) {
             return Ok(HealthCheck::Loads);
         }
         let (run_id, offset) = (process.run_id.unwrap_or_default(), offset_in(&replication));
+        let replicas = replication.acknowledged();
         // A connection belongs to one run, so the commands after this reach no other run.
         let Some((_, tick)) = raise.filter(|(run, _)| *run == run_id) else {
-            return Ok(HealthCheck::Answers { run_id, tick: None, offset });
+            return Ok(HealthCheck::Answers { run_id, tick: None, offset, replicas });
         };
         // The script would hang, and with it the poll that resumes the stream.
         if Copies::of_run(users, &run_id, self.seal()).get(stream::STOPPED).is_some() {
-            return Ok(HealthCheck::Answers { run_id, tick: None, offset });
+            return Ok(HealthCheck::Answers { run_id, tick: None, offset, replicas });
         }
         let raise = raise_marks("", self.seal(), &[(TICK_KEY, tick)]);
         // Usually one round trip does both.
@@ -241,10 +242,13 @@ impl RedisServers {
                     run_id,
                     tick: Some(if is_marked { tick } else { 0 }),
                     offset,
+                    replicas,
                 })
             }
             // The server refuses writes, or is busy with a script.
-            Err(CallError::Refused(_)) => Ok(HealthCheck::Answers { run_id, tick: None, offset }),
+            Err(CallError::Refused(_)) => {
+                Ok(HealthCheck::Answers { run_id, tick: None, offset, replicas })
+            }
             Err(lost) => Err(lost),
         }
     }
@@ -278,9 +282,7 @@ impl Masters for RedisServers {
             }
             Ok(Err(CallError::Lost(_))) | Err(_) => HealthCheck::Silent,
             // An error is an answer too: the password may differ, or maxclients may be reached.
-            Ok(Err(CallError::Refused(_))) => {
-                HealthCheck::Answers { run_id: String::new(), tick: None, offset: None }
-            }
+            Ok(Err(CallError::Refused(_))) => HealthCheck::WITHOUT_MASTER,
         };
         self.forget(address);
         check

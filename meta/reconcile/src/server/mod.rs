@@ -155,7 +155,7 @@ impl Processes {
 /// A position in the replication stream of a master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offset {
-    /// The stream.
+    /// The stream; empty before Redis 4.0.
     pub replication_id: String,
     /// The position in it.
     pub bytes: u64,
@@ -172,6 +172,8 @@ pub enum HealthCheck {
         tick: Option<u64>,
         /// How far its writes had come before that.
         offset: Option<Offset>,
+        /// The names of its replicas then, and the offsets that they had acknowledged.
+        replicas: Vec<(String, u64)>,
     },
     /// It is a master that loads its data, and may answer only now and then.
     Loads,
@@ -181,6 +183,12 @@ pub enum HealthCheck {
     Refused,
     /// No answer arrived in time, or only that of another server.
     Silent,
+}
+
+impl HealthCheck {
+    /// It answers, but not as a master.
+    pub(crate) const WITHOUT_MASTER: Self =
+        Self::Answers { run_id: String::new(), tick: None, offset: None, replicas: Vec::new() };
 }
 
 /// An operation on a server failed.

@@ -235,10 +235,7 @@ async fn with_write_acks_a_dead_master_is_replaced_on_servers_without_config() {
     let (one, two) = (hardened(&follow), hardened(&follow));
     let (meta, _drive) = group(&[&master, &one, &two]).await;
     meta.set("write_acks", "1").await;
-    until("both are in step", async || {
-        meta.group_1().await.servers[1..].iter().all(|it| it.in_step)
-    })
-    .await;
+    failover_servers::all_in_sync(&meta).await;
     let mut client = master.client();
     assert_eq!(client.run("SET key confirmed"), Value::ok());
     assert!(client.run("WAIT 1 0").integer() >= 1);

@@ -78,7 +78,10 @@ async fn the_next_tick_restores_the_keys_even_on_a_full_server() {
     flush(&server);
     assert_eq!(server.client().run("CONFIG SET maxmemory 1000"), Value::ok());
     let pulse = servers.check_health(&server.address(), Some((&run_id, 9))).await;
-    assert_eq!(pulse, HealthCheck::Answers { run_id, tick: Some(9), offset: None });
+    assert_eq!(
+        pulse,
+        HealthCheck::Answers { run_id, tick: Some(9), offset: None, replicas: Vec::new() }
+    );
     assert_eq!(server.client().call(&["GET", FENCE_KEY]), fence);
     assert_eq!([ORDER_KEY, MOVER_KEY].map(|key| number_at(&server, key)), [7, 5]);
 }

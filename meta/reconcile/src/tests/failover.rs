@@ -284,7 +284,7 @@ fn a_master_that_is_restarted_at_once_or_rejected_by_a_firewall_for_a_moment_is_
 
 #[test]
 fn no_confirmed_write_is_lost_however_the_shutdown_of_a_master_ends() {
-    let plan = Plan { storm: 3 * STORM_SHORT, ..Plan::new(3, Trouble::Shutdown) };
+    let plan = Plan { storm: 8 * STORM_SHORT, ..Plan::new(3, Trouble::Shutdown) };
     assert!(keeps_all(plan)[0] > 0, "no master was replaced");
 }
 

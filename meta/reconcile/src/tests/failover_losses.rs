@@ -22,11 +22,11 @@ fn redis_with(args: &str) -> Redis {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lagging_replica_waits_for_a_master_that_persists_whose_data_is_then_kept() {
+async fn a_replica_out_of_sync_waits_for_a_master_that_persists_whose_data_is_kept_if_it_is_forced()
+{
     let (mut master, replica) = (redis(), redis());
     run_all(&master, &["CONFIG SET save \"3600 1\""]);
     let (meta, drive) = group(&master, &replica).await;
-    meta.set("failover_lag_wait", "1h").await;
     until("its data is dated", async || number_at(&replica, TICK_KEY) > 1).await;
     run_all(&replica, &["CONFIG SET masteruser nobody", "CLIENT KILL TYPE master"]);
     let (keys, reached) = (write(&master, &master), number_at(&replica, TICK_KEY));
@@ -34,12 +34,13 @@ async fn a_lagging_replica_waits_for_a_master_that_persists_whose_data_is_then_k
     drive.ask_all().await.expect("it leads");
     let snapshot = master.snapshot();
     master.kill();
-    // A new leader knows the lag too.
+    // A new leader knows the in-sync set too.
     drop(drive);
     let drive = meta.drive("");
     until("it waits", async || drive.problems().iter().any(|it| Code::FailoverWaits.is_of(it)))
         .await;
-    meta.set("failover_lag_wait", "0").await;
+    let forced = pb::GroupFailover { group: 1, target: replica.address(), ..Default::default() };
+    meta.ok(pb::command::Change::GroupFailover(forced)).await;
     until("the loss is named", async || !meta.state().await.losses.is_empty()).await;
     master.restart_with(Some(&snapshot));
     until("it is kept", async || {
@@ -202,7 +203,7 @@ async fn a_demoted_master_takes_no_writes_even_if_replicas_are_writable() {
     assert!(server.client().run("SET a b").error().is_some_and(|why| why.starts_with("READONLY")));
     run_all(&server, &["CONFIG SET replica-read-only no"]);
     let pulse = servers.check_health(&address, Some((seen.stored_run_id(), 9))).await;
-    assert_eq!(pulse, HealthCheck::Answers { run_id: String::new(), tick: None, offset: None });
+    assert_eq!(pulse, HealthCheck::WITHOUT_MASTER);
     assert!(servers.raise(&address, Marks { fence: 9, order: 9 }).await.is_err());
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use codis_conventions::reserved::TICK_KEY;
 use codis_proto::meta::v1 as pb;
+use codis_state::in_sync::{Membership, membership};
 use codis_testbed::{Redis, RedisOptions, Value};
 use pb::command::Change;
 use tokio::time::sleep;
@@ -35,10 +36,26 @@ pub(super) async fn whole(meta: &Meta, replica: &Redis) {
         let Value::Array(pair) = user else { return false };
         pair.get(1).is_some_and(|user| user.text() == "codis-replica")
     };
-    until("the replica is in step and protected", async || {
-        let group = meta.group_1().await;
-        let replica = group.servers.iter().find(|server| server.address == replica.address());
-        group.guarded && replica.is_some_and(|server| server.in_step) && is_protected()
+    until("the replica is protected", async || meta.group_1().await.guarded && is_protected())
+        .await;
+    in_sync(meta, replica).await;
+}
+
+/// Waits until all replicas are members of the in-sync set.
+pub(super) async fn all_in_sync(meta: &Meta) {
+    until("the replicas are in sync", async || {
+        let pb::Group { servers, in_sync, .. } = meta.group_1().await;
+        let set = in_sync.unwrap_or_default();
+        servers[1..].iter().all(|it| membership(&set, &it.address) == Membership::Member)
+    })
+    .await;
+}
+
+/// Waits until `replica` is a member of the in-sync set.
+async fn in_sync(meta: &Meta, replica: &Redis) {
+    until("the replica is in sync", async || {
+        let set = meta.group_1().await.in_sync.unwrap_or_default();
+        membership(&set, &replica.address()) == Membership::Member
     })
     .await;
 }
@@ -641,7 +658,7 @@ async fn servers_without_config_follow_a_new_master() {
     assert_eq!(replica.client().call(&follow), Value::ok());
     let meta = Meta::with_failovers(&[&master.address(), &replica.address()]).await;
     let _drive = meta.drive("");
-    until("the replica is in step", async || meta.group_1().await.servers[1].in_step).await;
+    in_sync(&meta, &replica).await;
     let keys = write(&master, &replica);
     master.kill();
     leads(&meta, &replica).await;

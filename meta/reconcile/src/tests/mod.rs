@@ -12,6 +12,7 @@ mod failover_losses;
 mod failover_servers;
 mod fence;
 mod fixture;
+mod in_sync;
 mod model;
 mod model_faults;
 mod model_history;

@@ -56,6 +56,12 @@ pub(super) enum Broken {
     CutOff,
     /// Only what the leader sees counts, not what proxies see.
     Reports,
+    /// Proxies stop waiting for a replica by themselves.
+    Leave,
+    /// A replica is a member as soon as it joins.
+    Join,
+    /// A replica outside the in-sync set takes over.
+    Election,
 }
 
 /// The whole simulated world.
@@ -78,7 +84,7 @@ pub(super) struct World {
     pub(super) distance: Duration,
     /// After which time dead servers are restarted.
     pub(super) downtime: Duration,
-    /// Writes are acknowledged when a replica has them.
+    /// Clients wait for a replica themselves, whatever the topology says.
     pub(super) waits_for_replica: bool,
     /// A replica that is always [`LATE_S`] seconds behind its master.
     pub(super) late: Option<String>,
@@ -162,13 +168,27 @@ impl World {
 
     /// The state as leaders see it.
     pub(super) fn seen_state(&self) -> Cow<'_, pb::State> {
-        if self.broken != Broken::Successors {
+        if !matches!(self.broken, Broken::Successors | Broken::Join | Broken::Election) {
             return Cow::Borrowed(self.state.data());
         }
         let mut state = self.state.data().clone();
-        let servers = state.groups.values_mut().flat_map(|group| &mut group.servers);
-        let deposed = servers.filter_map(|server| server.deposed.as_mut());
-        deposed.for_each(|deposed| (deposed.epoch, deposed.tick) = (0, 0));
+        let pb::Group { servers, in_sync, .. } = state.groups.get_mut(&1).expect("it is there");
+        let replicas = &mut in_sync.get_or_insert_default().replicas;
+        let is_master_down = self.servers[&servers[0].address].down_since.is_some();
+        for server in &mut servers[1..] {
+            let counts = match self.broken {
+                Broken::Join => replicas.contains_key(&server.address),
+                Broken::Election => server.in_step,
+                _ => {
+                    server.deposed.iter_mut().for_each(|it| (it.epoch, it.tick) = (0, 0));
+                    false
+                }
+            };
+            if counts && is_master_down {
+                let replica = replicas.entry(server.address.clone()).or_default();
+                replica.set_membership(codis_state::in_sync::Membership::Member);
+            }
+        }
         Cow::Owned(state)
     }
 
@@ -307,6 +327,15 @@ impl World {
             }
             (replica.replication_id, replica.linked) = (master.replication_id, true);
             self.servers.insert(address, replica);
+        }
+        let link = |(address, it): (&String, &ModelServer)| {
+            let master = it.follows.clone().filter(|_| it.linked && !it.dead)?;
+            Some((master, it.link_run, (address.clone(), it.history.len() as u64)))
+        };
+        let links = Vec::from_iter(self.servers.iter().filter_map(link));
+        for (address, server) in &mut self.servers {
+            let own = links.iter().filter(|(of, run, _)| of == address && *run == server.run);
+            server.listed = own.map(|(.., listed)| listed.clone()).collect();
         }
     }
 }
@@ -557,13 +586,14 @@ impl Masters for ModelServers {
                 return Ok(HealthCheck::ShutsDown);
             }
             let (run_id, offset) = (server.run.to_string(), server.offset());
+            let replicas = server.listed.clone();
             let raise = raise.filter(|(run, _)| *run == run_id && server.follows.is_none());
             let Some((_, tick)) = raise else {
-                return Ok(HealthCheck::Answers { run_id, tick: None, offset });
+                return Ok(HealthCheck::Answers { run_id, tick: None, offset, replicas });
             };
             let tick = tick.max(server.history.reserved().tick);
             server.history.push(Write::Tick(tick));
-            Ok(HealthCheck::Answers { run_id, tick: Some(tick), offset })
+            Ok(HealthCheck::Answers { run_id, tick: Some(tick), offset, replicas })
         });
         match timeout(Duration::from_millis(500), pulse).await {
             Ok(Ok(pulse)) => pulse,

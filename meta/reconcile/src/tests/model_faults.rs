@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use codis_proto::link::v1::Silence;
 use codis_proto::meta::v1 as pb;
+use codis_state::in_sync::{self, Membership};
 use parking_lot::Mutex;
 use pb::command::Change;
 use tokio::task::JoinHandle;
@@ -58,6 +59,8 @@ pub(super) enum Trouble {
     Flapping,
     /// The leader cannot reach the master. Everybody else can.
     LeaderCutOff,
+    /// A replica is away for a moment. Soon after that the master fails, but keeps its data.
+    ReplicaThenMaster,
 }
 
 /// The problems of short histories.
@@ -74,11 +77,12 @@ impl Trouble {
 /// A kind of simulated history.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Plan {
-    /// The number of servers. With more than two, one replica must confirm each write.
+    /// The number of servers.
     pub(super) servers: usize,
     pub(super) trouble: Trouble,
-    /// The setting.
+    /// The settings.
     pub(super) failover_after: &'static str,
+    pub(super) write_acks: &'static str,
     pub(super) broken: Broken,
     /// How long problems are caused.
     pub(super) storm: Duration,
@@ -89,7 +93,8 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(servers: usize, trouble: Trouble) -> Self {
         let (failover_after, broken) = ("2s", Broken::Nothing);
-        Self { servers, trouble, failover_after, broken, storm: STORM, evicts: false }
+        let write_acks = if servers > 2 { "1" } else { "auto" };
+        Self { servers, trouble, failover_after, write_acks, broken, storm: STORM, evicts: false }
     }
 }
 
@@ -259,6 +264,7 @@ async fn strike(world: &Shared, trouble: Trouble, leaders: &mut Vec<JoinHandle<(
                 sleep(Duration::from_secs(1)).await;
             }
         }
+        Trouble::ReplicaThenMaster => fail_after_replica(world, &master, leaders).await,
         Trouble::LeaderCutOff => {
             let resigned = {
                 let mut world = world.lock();
@@ -274,6 +280,35 @@ async fn strike(world: &Shared, trouble: Trouble, leaders: &mut Vec<JoinHandle<(
             }
             world.lock().cut_off = None;
         }
+    }
+}
+
+/// See [`Trouble::ReplicaThenMaster`]. Proxies that only the master hears go on writing, and so does
+/// a replica that is cut off with them.
+async fn fail_after_replica(world: &Shared, master: &str, leaders: &mut Vec<JoinHandle<()>>) {
+    let random = |max| world.lock().random.u64(0..max);
+    let replica = world.lock().group().servers[1].address.clone();
+    world.lock().freeze(&replica, true);
+    sleep(Duration::from_millis(random(4000))).await;
+    if random(3) == 0 {
+        change_leader(world, leaders);
+    }
+    let is_back_first = random(3) > 0;
+    if is_back_first {
+        world.lock().freeze(&replica, false);
+        sleep(Duration::from_millis(random(1500))).await;
+    }
+    match random(3) {
+        0 => world.lock().hide(master),
+        1 => world.lock().freeze(master, true),
+        _ => world.lock().kill(master),
+    }
+    world.lock().freeze(&replica, false);
+    sleep(Duration::from_millis(2500 + random(2000))).await;
+    let mut world = world.lock();
+    match world.servers[master].dead {
+        true => world.restart(master, Kept::All),
+        false => world.freeze(master, false),
     }
 }
 
@@ -295,15 +330,21 @@ fn revive(world: &Shared) {
     }
 }
 
-/// Whether all servers are running and follow the master, as a user that no restarted master has.
+/// Whether all servers are running and follow the master, as a user that no restarted master has,
+/// and as members of the in-sync set.
 pub(super) fn is_whole(world: &World) -> bool {
     let servers = &world.group().servers;
     // A server that was restarted before it ever followed is left to operators.
     let is_protected =
         |server: &pb::Server| server.has_followed && world.servers[&server.address].follows_as_user;
+    let set = in_sync::of(world.state.data(), world.group());
+    let is_member = |server: &pb::Server| match world.late.as_ref() == Some(&server.address) {
+        true => in_sync::membership(&set, &server.address) == Membership::Out,
+        false => in_sync::membership(&set, &server.address) == Membership::Member,
+    };
     world.servers.values().all(|server| server.down_since.is_none())
         && servers.iter().all(|server| server.deposed.is_none())
-        && servers[1..].iter().all(is_protected)
+        && servers[1..].iter().all(|server| is_protected(server) && is_member(server))
         && at_rest(world)
 }
 
@@ -347,7 +388,6 @@ async fn simulate(seed: u64, plan: Plan) -> End {
     let world: Shared = Arc::new(Mutex::new(World::new(seed, servers)));
     {
         let mut world = world.lock();
-        world.waits_for_replica = true;
         world.broken = broken;
         world.distance = Duration::from_millis([0, 0, 15, 100][(seed / 7) as usize % 4]);
         world.servers.values_mut().for_each(|server| server.evicts = plan.evicts);
@@ -359,10 +399,8 @@ async fn simulate(seed: u64, plan: Plan) -> End {
         world.late = (trouble == Trouble::FaultBesideLateReplica).then(|| SERVERS[1].to_owned());
     }
     found(&world, servers, plan.failover_after);
-    if servers.len() > 2 {
-        let values = [("write_acks".to_owned(), "1".to_owned())].into();
-        world.lock().apply(Change::SettingsSet(pb::SettingsSet { values }), 0);
-    }
+    let values = [("write_acks".to_owned(), plan.write_acks.to_owned())].into();
+    world.lock().apply(Change::SettingsSet(pb::SettingsSet { values }), 0);
     let tasks = start_world(&world);
     let mut leaders = Vec::new();
     change_leader(&world, &mut leaders);

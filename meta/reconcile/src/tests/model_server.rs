@@ -1,7 +1,9 @@
 //! A model of a server. Its data is the history of its writes, and a replica's data is a prefix of
 //! its master's.
 
-use codis_conventions::info::{Database, Info, Memory, Persistence, Process, Replication, Role};
+use codis_conventions::info::{
+    Database, Info, ListedReplica, Memory, Persistence, Process, Replication, Role,
+};
 use tokio::time::Instant;
 
 use super::model_history::{History, Reserved};
@@ -25,6 +27,8 @@ pub(super) struct ModelServer {
     /// The master that it follows, and whether the link is up.
     pub(super) follows: Option<String>,
     pub(super) linked: bool,
+    /// Its replicas, with the offsets that they have acknowledged.
+    pub(super) listed: Vec<(String, u64)>,
     pub(super) replication_id: u64,
     /// Its previous history, and how much of that it has.
     pub(super) left: Option<(u64, usize)>,
@@ -93,6 +97,7 @@ impl ModelServer {
         (self.has_user, self.linked, self.link_run) = (false, false, 0);
         (self.shuts_down, self.fence_copy) = (false, 0);
         self.connections.clear();
+        self.listed.clear();
         self.movers.clear();
         (self.dead, self.frozen, self.hidden, self.down_since) = (false, false, false, None);
         self.started = Some(Instant::now());
@@ -134,6 +139,11 @@ impl ModelServer {
         let reserved_keys = u64::from(marks.fence > 0) + u64::from(marks.order > 0);
         let master = self.follows.as_deref().and_then(host_and_port);
         let version = if self.is_newer { "8.8.0" } else { "7.0.0" };
+        let listed = |(name, offset): &(String, u64)| {
+            let (host, port) = host_and_port(name)?;
+            let (host, offset) = (host.to_owned(), Some(*offset));
+            Some(ListedReplica { host, port, is_online: true, lag_s: Some(0), offset })
+        };
         let info = Info {
             process: Process {
                 run_id: Some(self.run.to_string()),
@@ -152,6 +162,7 @@ impl ModelServer {
                 master_host: master.map(|(host, _)| host.to_owned()),
                 master_port: master.map(|(_, port)| port),
                 is_link_up: Some(self.linked),
+                replicas: self.listed.iter().filter_map(listed).collect(),
                 ..Replication::default()
             },
             persistence: Persistence {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
+use codis_state::own_replicas;
 use pb::command::Change;
 use tokio::time::{Instant, sleep};
 
@@ -78,7 +79,13 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
         let (fence, run) =
             (server.history.reserved().marks.fence.max(server.fence_copy), server.run);
         let is_admitted = world.broken == Broken::Copies && process > COPIES_FROM;
-        (number, if is_admitted { 0 } else { fence }, run, world.waits_for_replica)
+        (
+            number,
+            if is_admitted { 0 } else { fence },
+            run,
+            // Nothing keeps a topology from before the first replica from a restarted master.
+            world.waits_for_replica || group.write_acks > 0 || !group.guarded,
+        )
     };
     pause(world).await;
     let mut confirmed = None;
@@ -103,7 +110,7 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
         }
     }
     if let Some(last) = confirmed
-        && (!waits || reaches_replica(world, master, run, last).await)
+        && (!waits || reaches_replica(world, group, run, last).await)
     {
         say(|| format!("ack {write} {master}"));
         world.lock().acknowledged.push(write);
@@ -113,24 +120,34 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
     server.connections.retain(|(_, _, number)| *number != write);
 }
 
-/// Waits until a replica of the master has a write, as WAIT does. `last` is the number that was
+/// Waits until a replica that counts has a write, as a proxy does. `last` is the number that was
 /// incremented after it: its place and id. Returns whether a replica received it in time.
-async fn reaches_replica(world: &Shared, master: &str, run: u64, last: (usize, u64)) -> bool {
+async fn reaches_replica(
+    world: &Shared,
+    group: &pb::TopologyGroup,
+    run: u64,
+    last: (usize, u64),
+) -> bool {
     let pace = world.lock().pace.max(Duration::from_millis(5));
     let end = Instant::now() + Duration::from_millis(500);
     while Instant::now() < end {
         sleep(pace).await;
         let world = world.lock();
-        let of = &world.servers[master];
+        let of = &world.servers[&group.master];
         if of.run != run || of.dead || of.frozen || of.follows.is_some() {
             return false;
         }
         let has = |server: &ModelServer| server.is_linked_to(of) && server.history.has(last);
-        if world.servers.values().any(has) {
+        let mut listed = of.listed.clone();
+        listed.sort_by_key(|(_, offset)| *offset);
+        let names = Vec::from_iter(listed.into_iter().map(|(name, _)| name));
+        let own = group.own_replicas.as_ref().map(|own| own_replicas::counted(own, &names));
+        let counts = |place: usize| own.as_ref().is_none_or(|own| own[place]);
+        if names.iter().enumerate().any(|(place, it)| counts(place) && has(&world.servers[it])) {
             return true;
         }
     }
-    false
+    world.lock().broken == Broken::Leave
 }
 
 /// The migrator of a leader. Data that it moves to the master that it has seen is gone from the

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use codis_testbed::{Redis, RedisOptions, Relay, split_words};
 
-use super::failover_servers::{group, leads, whole, write};
+use super::failover_servers::{all_in_sync, group, leads, whole, write};
 use super::fixture::{Meta, is_master, missing, redis, until};
 
 const ROUND_TRIP: Duration = Duration::from_millis(120);
@@ -37,7 +37,7 @@ async fn a_distant_replica_is_promoted_with_the_default_settings() {
 async fn a_distant_master_that_hangs_is_replaced() {
     let (meta, [(master, _to_master), (replica, to_replica)], keys) = distant_group().await;
     let _drive = meta.drive("");
-    until("the replica is in step", async || meta.group_1().await.servers[1].in_step).await;
+    all_in_sync(&meta).await;
     master.process().freeze();
     let has_taken_over = async || meta.group_1().await.servers[0].address == to_replica.address();
     until("the replica is the master", has_taken_over).await;

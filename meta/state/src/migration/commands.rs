@@ -46,6 +46,7 @@ fn since(change: &Change) -> u32 {
         | Change::MaintenanceEnd(_)
         | Change::RequestsSeen(_)
         | Change::ScriptKeysRefuse(_) => V6,
+        Change::InSyncChange(_) => V7,
         _ => V1,
     }
 }
@@ -59,8 +60,8 @@ pub(super) fn check(version: u32, change: &Change) -> Result<(), Refusal> {
 
 /// Removes the fields that a version lacks.
 pub(super) fn remove_later_fields(version: u32, change: &mut Change) {
-    if let (..V7, Change::RequestsSeen(it)) = (version, &mut *change) {
-        it.ran_unchecked = false;
+    if version < V7 {
+        before_v7(change);
     }
     if version < V6 {
         before_v6(change);
@@ -73,6 +74,15 @@ pub(super) fn remove_later_fields(version: u32, change: &mut Change) {
     }
     if version < V3 {
         before_v3(change);
+    }
+}
+
+fn before_v7(change: &mut Change) {
+    match change {
+        Change::RequestsSeen(it) => it.ran_unchecked = false,
+        Change::ServersSeen(it) => it.caches.clear(),
+        Change::GroupFailover(it) => it.in_sync_revision = None,
+        _ => {}
     }
 }
 

@@ -26,7 +26,7 @@ use pb::command::Change;
 
 use crate::refusal::Refusal;
 use crate::version::{self, V1, V2, V3, V4, V5, V6, V7, VERSION};
-use crate::{State, changes, losses, placement_rules};
+use crate::{State, changes, in_sync, losses, placement_rules};
 
 /// Makes a change by the rules of the state's version. Returns the id of the proxy that registered.
 pub(crate) fn make(data: &mut pb::State, change: &Change, now: u64) -> Result<u64, Refusal> {
@@ -76,10 +76,23 @@ pub(crate) fn convert(data: &mut pb::State, version: u32) {
     if enters(V7, data) {
         scripts::enter_v7(data);
         settings::enter_v7(data);
+        store_in_sync_sets(data);
+        data.version = version;
+        in_sync::follow(data);
     } else if enters(V6, data) {
         settings::enter_v6(data);
     }
     data.version = version;
+}
+
+/// Makes the replicas that are in step the members of their sets.
+fn store_in_sync_sets(data: &mut pb::State) {
+    let set = |group: &pb::Group| in_sync::of_replicas_in_step(data, group);
+    let sets = Vec::from_iter(data.groups.values().map(set));
+    for (group, set) in data.groups.values_mut().zip(sets) {
+        group.in_sync = Some(set).filter(|set| !set.replicas.is_empty());
+        group.servers.iter_mut().for_each(|server| server.awaited_tick = 0);
+    }
 }
 
 impl State {

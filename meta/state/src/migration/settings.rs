@@ -22,9 +22,11 @@ const RELEASES: [&str; 3] = ["0.4", "0.5", "0.6"];
 const COMPATIBILITY: &str = "compatibility";
 
 /// All removed settings. Stored data and files that have one still open, and it is skipped.
-const REMOVED: [(&str, Removed); 5] = [
+const REMOVED: [(&str, Removed); 7] = [
     ("backend_ping_timeout", Removed::Value("auto")),
     (COMPATIBILITY, Removed::Setting(Values::Choice(&RELEASES), "0.6")),
+    ("failover_lag_wait", Removed::Setting(Values::Time(0, 3_600_000_000), "30s")),
+    ("failover_max_lag", Removed::Setting(Values::Time(0, 3_600_000_000), "1s")),
     ("migration_batch_time", Removed::Setting(Values::Time(100, 1_000_000), "225us")),
     ("migration_big_elements", Removed::Setting(Values::Number(100, 1_000_000_000), "10000")),
     (SCRIPT_KEYS, Removed::Setting(Values::Choice(&["refuse", "report", "off"]), "report")),
@@ -75,7 +77,10 @@ fn since(name: &str) -> u32 {
 pub(crate) fn values(data: &pb::State, name: &str) -> Option<Values> {
     let values = match removed(name) {
         Some(Removed::Setting(values, _)) => (data.version < V7).then_some(values),
-        _ => settings::find(name).map(|spec| spec.values),
+        _ => settings::find(name).map(|spec| match spec.values {
+            Values::NumberOrAuto(max) if data.version < V7 => Values::Number(0, max),
+            values => values,
+        }),
     };
     values.filter(|_| since(name) <= data.version)
 }
@@ -87,6 +92,7 @@ pub(crate) fn former_default(data: &pb::State, name: &str) -> Option<&'static st
         (_, Some(Removed::Setting(_, default))) => Some(default),
         ("migration_async_numkeys", _) if data.version == V1 => Some("500"),
         ("failover_busy_wait", _) if behaves_as(data) == V4 => Some("30s"),
+        ("write_acks", _) => Some("0"),
         _ => None,
     }
 }

@@ -53,6 +53,21 @@ pub(crate) fn steps(in_step: &[(&str, bool)]) -> Change {
     Change::ServersSeen(pb::ServersSeen { in_step, ..pb::ServersSeen::default() })
 }
 
+/// A step with these replicas, for the group's in-sync set as it is.
+pub(crate) fn in_sync_step(
+    group: &pb::Group,
+    step: pb::in_sync_change::Step,
+    replicas: &[String],
+) -> Change {
+    let replicas = group.servers.iter().filter(|it| replicas.contains(&it.address));
+    Change::InSyncChange(pb::InSyncChange {
+        group: group.id,
+        revision: group.in_sync.as_ref().map_or(0, |set| set.revision),
+        step: step.into(),
+        replicas: replicas.map(|it| (it.address.clone(), it.run_id.clone())).collect(),
+    })
+}
+
 pub(crate) fn seen(runs: &[(&str, &str)]) -> Change {
     let owned = |(address, run): &(&str, &str)| ((*address).into(), (*run).into());
     Change::ServersSeen(pb::ServersSeen {

@@ -9,6 +9,7 @@ mod changes;
 mod cluster;
 mod groups;
 mod imports;
+mod in_sync;
 mod leftovers;
 mod losses;
 mod members;

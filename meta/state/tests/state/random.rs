@@ -84,7 +84,8 @@ impl Draw<'_> {
     }
 
     fn change(&mut self) -> Change {
-        match self.rng.u8(0..109) {
+        match self.rng.u8(0..115) {
+            109..115 => self.in_sync(),
             106..109 => self.import(),
             0..3 => group(self.group()),
             3..5 => group_remove(self.group()),
@@ -139,6 +140,16 @@ impl Draw<'_> {
             },
             99 => shut_out(self.epoch(), &TOKENS),
             _ => self.pool(),
+        }
+    }
+
+    fn in_sync(&mut self) -> Change {
+        use pb::in_sync_change::Step::{Join, Leave, Settle};
+        let id = self.group();
+        let (server, step) = (self.server_of(id), [Join, Leave, Settle][self.rng.usize(..3)]);
+        match self.data.groups.get(&id).filter(|_| self.rng.u8(..) > 64) {
+            Some(group) => in_sync_step(group, step, &[server]),
+            None => steps(&[(&server, true)]),
         }
     }
 

@@ -40,6 +40,7 @@ fn the_topology_has_each_group_with_a_server_and_every_slot() {
         own_replicas: None,
         failing_over: false,
         copies: Vec::new(),
+        has_auto_acks: Some(true),
         guarded: false,
         write_acks: 0,
         write_acks_timeout_us: 0,

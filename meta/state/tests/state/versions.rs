@@ -270,6 +270,7 @@ fn the_upgrade_drops_removed_settings_with_one_line_each_and_brings_todays_defau
             "compatibility = \"0.4\" is skipped, because this setting has been removed",
             "migration_batch_time = \"1ms\" is skipped, because this setting has been removed",
             "failover_busy_wait changes from 30s to 10s, which is its default now",
+            "write_acks changes from 0 to auto, which is its default now",
             "scripts that use keys of other servers are refused from now on",
         ]
     );
@@ -299,6 +300,22 @@ fn the_upgrade_lowers_write_acks_only_where_it_has_counted_replicas_outside_the_
             expected,
             "{version} {compatibility}"
         );
+    }
+}
+
+#[test]
+fn the_upgrade_makes_replicas_in_step_members_only_if_they_have_confirmed_writes() {
+    use codis_state::in_sync::{self, Membership};
+    for (acks, expected) in [("0", Membership::Joining), ("1", Membership::Member)] {
+        let mut group = Group::of_version(PREVIOUS);
+        assert_eq!(group.newest(set(&[("write_acks", "auto")])), Err(Code::SettingInvalid));
+        group.newest(set(&[("write_acks", acks), ("failover_max_lag", "5s")])).unwrap();
+        group.newest(steps(&[("a:2", true)])).unwrap();
+        assert_eq!(group.state.topology().groups[0].write_acks.to_string(), acks);
+        group.raise().unwrap();
+        let data = group.state.data();
+        assert_eq!(in_sync::membership(&in_sync::of(data, &data.groups[&1]), "a:2"), expected);
+        assert_eq!(in_sync::awaited_acks(data, &data.groups[&1]), 1);
     }
 }
 

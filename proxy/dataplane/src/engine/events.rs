@@ -178,7 +178,11 @@ impl Engine {
         self.fans.on_topology(&self.core.routes.topology, topology);
         self.core.follow_writes(topology);
         let rules_before = self.core.routes.topology.rules;
+        for backend in self.core.unconfirmable_by(topology) {
+            self.core.fail_backend(backend, "its server has been replaced or restarted meanwhile");
+        }
         let asks_more = self.core.install_topology(topology);
+        self.fans.lower_acks(&mut self.core);
         for backend in outdated {
             self.core.fail_backend(backend, "its name is no longer that of its group's master");
         }
@@ -354,6 +358,7 @@ impl Engine {
         let next = self
             .core
             .due_us()
+            .min(self.fans.due_us())
             .min(self.pause.due_us())
             .min(self.blocking.due_us())
             .min(self.cache.due_us())
@@ -371,6 +376,9 @@ impl Engine {
             self.handle_events();
         }
         let now_us = self.core.now_us;
+        if self.fans.due_us() <= now_us {
+            self.fans.ask_for_acks(&mut self.core);
+        }
         if self.pause.due_us() <= now_us {
             self.pause.end_due(&mut self.core);
         }

@@ -35,7 +35,7 @@ mod settings;
 mod tests;
 
 pub use self::core::connections::output::Segment;
-pub use self::core::connections::shared_claims::SharedClaims;
+pub use self::core::connections::shared_claims::{Publication, SharedClaims};
 pub use effect::Effect;
 pub use flow::large::Intake;
 pub use flow::relay::{Parcel, Unread};

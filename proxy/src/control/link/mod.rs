@@ -11,6 +11,7 @@
 //! session  <─> scripts  those of all proxies reach every shard
 //! session  ──> peers    the list of proxies, for clients
 //! session  <─> limits   the users' limits, divided among the shards
+//! session  <─> held     the writes of closed clients that wait at a barrier
 //! shards   ──> Settled                                     ──┘
 //! ```
 //!
@@ -29,6 +30,7 @@ mod acks;
 mod addresses;
 mod failure;
 mod follower;
+mod held;
 mod install;
 mod limits;
 mod open;
@@ -57,6 +59,7 @@ use super::{Facts, Signals};
 use crate::persisted::{DataDir, PersistedTopology};
 use acks::Acks;
 use codis_dataplane::config::ProxyConfig;
+use codis_dataplane::engine::SharedClaims;
 use codis_dataplane::topology::Topology;
 use codis_member::auth::Token;
 use codis_proto::link::v1 as wire;
@@ -147,6 +150,9 @@ struct Shared {
     /// What the proxy needs of the users' limits, and what a leader has given it last.
     demand: watch::Sender<wire::Demand>,
     shares: watch::Sender<wire::Shares>,
+    /// What the shards have claimed for closed clients, and what all proxies hold for such clients.
+    claims: Arc<SharedClaims>,
+    held_elsewhere: watch::Sender<wire::HeldWrites>,
     acks: Acks,
     scripts: scripts::Sharing,
     peers: watch::Sender<Listed>,
@@ -248,6 +254,8 @@ impl Link {
             stats: watch::Sender::new(None),
             demand: watch::Sender::default(),
             shares: watch::Sender::default(),
+            claims: Arc::default(),
+            held_elsewhere: watch::Sender::default(),
             acks: Acks::new(facts.shards, epoch),
             scripts: scripts::Sharing::default(),
             peers: watch::Sender::new(Listed { list, is_current: false, is_persisted: true }),
@@ -266,6 +274,8 @@ impl Link {
         });
         let saving = save::keep(Arc::clone(&dir), config.product_name.clone(), Arc::clone(&shared));
         tokio::spawn(saving);
+        tokio::spawn(held::report(Arc::clone(&shared)));
+        tokio::spawn(held::respect(Arc::clone(&shared)));
         if shows_proxies {
             tokio::spawn(save::keep_proxies(Arc::clone(&dir), Arc::clone(&shared)));
         }
@@ -308,6 +318,12 @@ impl Link {
     #[must_use]
     pub fn peers(&self) -> wire::Peers {
         self.shared.peers.borrow().list.clone()
+    }
+
+    /// The claims that the shards share with each other, and with other proxies.
+    #[must_use]
+    pub fn claims(&self) -> Arc<SharedClaims> {
+        Arc::clone(&self.shared.claims)
     }
 
     /// Records that `shard` has applied `epoch`, with no request by an older one in flight.

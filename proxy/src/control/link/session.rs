@@ -305,6 +305,10 @@ impl<'a> Session<'a> {
                 self.shared.shares.send_replace(shares.clone());
                 Ok(())
             }
+            MemberBody::HeldWrites(held) => {
+                self.shared.held_elsewhere.send_replace(held.clone());
+                Ok(())
+            }
             MemberBody::Verdict(verdict) => {
                 self.shared.status.send_modify(|status| status.failing = verdict.failing);
                 Ok(())

@@ -54,7 +54,7 @@ fn prune_undoes_only_the_settings_of_earlier_files() {
     assert_eq!(apply(admin, shape, "", "--check --prune").code, Some(1));
     succeeds(&apply(admin, shape, "", "--confirm --prune"));
     assert_eq!(effort(), before);
-    admin.run("config set failover_lag_wait=40s");
+    admin.run("config set failover_busy_wait=40s");
     succeeds(&apply(admin, shape, "", "--check --prune"));
     let manual = "[settings]\nfailover_after = '7s'\nreplace_after = '1h'";
     succeeds(&apply(admin, shape, manual, "--check"));

@@ -147,6 +147,8 @@ fn await_replicas(bed: &Bed) {
         let mut replicas = state.groups.values().flat_map(|group| &group.servers[1..]);
         replicas.all(|it| it.in_step && it.sync.is_none()) && bed.servers.iter().all(is_whole)
     });
+    let replicas = bed.state().groups.into_values().map(|group| group.servers[1].address.clone());
+    bed.admin.await_in_sync(&Vec::from_iter(replicas));
 }
 
 /// A client that moves 1 from a key of group 1 to a key of group 2, in one transaction after

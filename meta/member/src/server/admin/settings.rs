@@ -47,8 +47,7 @@ pub(in crate::server) fn consequences(before: &pb::State, after: &pb::State) -> 
     let lacks_quorum = (number(before, Setting::SentinelQuorum)..quorum).contains(&sentinels);
     [
         (ends(Setting::FailoverAfter), problem!(FailoverOff {})),
-        (ends(Setting::FailoverMaxLag), problem!(LagUnlimited {})),
-        (ends(Setting::WriteAcks), problem!(WriteAcksOff {})),
+        (becomes(Setting::WriteAcks, "0"), problem!(WriteAcksOff {})),
         (ends(Setting::ReplaceAfter), problem!(SparesOff {})),
         (becomes(Setting::MigrationDurability, "none"), problem!(DurabilityOff {})),
         (becomes(Setting::FailoverKeepDiverged, "false"), problem!(DivergedDiscarded {})),

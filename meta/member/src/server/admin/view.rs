@@ -6,6 +6,7 @@ use codis_problems::Problem;
 use codis_proto::admin::v1 as api;
 use codis_proto::link::v1::Stats;
 use codis_proto::meta::v1 as pb;
+use codis_state::in_sync::{self, Membership};
 use codis_state::reasons::{text_of, with_texts};
 use codis_state::settings::{self, Setting};
 
@@ -24,8 +25,18 @@ pub(super) fn groups(data: &pb::State, facts: &Facts, troubles: &[Problem]) -> V
     }
     let count = |id| slots.get(&id).copied().unwrap_or(0);
     let one = |one: &pb::Group| {
-        let write_acks = settings::write_acks(data, one);
-        api::Group { write_acks, ..group(one, count(one.id), facts, &syncs) }
+        let mut shown = api::Group {
+            write_acks: settings::write_acks(data, one),
+            has_auto_acks: in_sync::is_auto(data, one),
+            is_protected: in_sync::is_protected(data, one),
+            is_cache: one.is_cache,
+            ..group(one, count(one.id), facts, &syncs)
+        };
+        let set = in_sync::of(data, one);
+        for server in &mut shown.servers {
+            server.is_in_sync = in_sync::membership(&set, &server.addr) == Membership::Member;
+        }
+        shown
     };
     data.groups.values().map(one).collect()
 }
@@ -74,6 +85,7 @@ fn server(server: &pb::Server, facts: &Facts) -> api::Server {
         replaced: server.replaced_by > 0,
         incomplete: server.incomplete,
         acknowledged: server.acknowledged,
+        is_in_sync: false,
     }
 }
 

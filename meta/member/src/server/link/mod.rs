@@ -6,11 +6,13 @@
 //! Acknowledgements are written to the log together, in one proposal at a time (`acks`). `registry`
 //! knows which streams are open. `presence` keeps the replicated state consistent with them, also
 //! after a change of leader. `scripts` passes the scripts of each proxy on to the others.
-//! `peers` tells proxies of each other, and `limits` divides the users' limits among them.
+//! `peers` tells proxies of each other, and `limits` divides the users' limits among them. `held`
+//! lets a retry at one proxy wait for the older write at another.
 
 mod acks;
 mod failures;
 mod feed;
+mod held;
 mod limits;
 mod peers;
 mod presence;
@@ -87,6 +89,7 @@ pub(super) struct Links {
     pub(super) scripts: Arc<scripts::Hub>,
     roster: Arc<Roster>,
     limits: Arc<limits::Divider>,
+    held: held::Held,
     /// One client at a time reads ACL LOG, so that proxies have room for the orders of backups.
     client_order: Mutex<()>,
     stand: watch::Sender<Stand>,
@@ -108,6 +111,7 @@ impl Links {
             scripts: Arc::default(),
             roster: Arc::default(),
             limits: Arc::default(),
+            held: held::Held::default(),
             client_order: Mutex::default(),
             stand: watch::Sender::new(Stand::Follows),
         });

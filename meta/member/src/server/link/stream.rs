@@ -8,7 +8,7 @@ use codis_proto::link::v1::{Demand, Done, MemberMessage, ProxyMessage, Verdict, 
 use codis_proto::meta::v1::command::Change;
 use codis_proto::meta::v1::{Flush, ProxyRegister};
 use codis_state::restore::EPOCHS_SKIPPED;
-use codis_state::version::check_program;
+use codis_state::version::{V7, check_program};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tonic::{Status, Streaming};
@@ -125,12 +125,25 @@ impl Stream {
         let mut peers = self.links.roster.list();
         peers.mark_changed();
         let mut shares = self.claim.shares();
+        let mut held = self.links.held.all();
         let out = self.out.clone();
         loop {
             let behind = *feed.borrow_and_update() != self.at;
             let peers_due = self.takes_peers && peers.has_changed().unwrap_or(false);
             let shares_due = shares.has_changed().unwrap_or(false);
+            // The first topology follows the welcome at once.
+            let takes_held = self.at.is_some() && self.protocol >= V7;
+            let held_due = takes_held && held.has_changed().unwrap_or(false);
             tokio::select! {
+                room = out.reserve(), if held_due => match room {
+                    Ok(room) => {
+                        let all = held.borrow_and_update().clone();
+                        let body = Some(member_message::Body::HeldWrites(all));
+                        room.send(Ok(MemberMessage { body }));
+                    }
+                    Err(_) => return End::Gone,
+                },
+                Ok(()) = held.changed(), if takes_held && !held_due => held.mark_changed(),
                 room = out.reserve(), if peers_due && !behind => match room {
                     Ok(room) => if let Some(peers) = peers.borrow_and_update().clone() {
                         let body = Some(member_message::Body::Peers(peers));
@@ -147,7 +160,8 @@ impl Stream {
                     Err(_) => return End::Gone,
                 },
                 Ok(()) = shares.changed(), if !shares_due => shares.mark_changed(),
-                room = out.reserve(), if behind => match room {
+                // The claims of held writes go before a topology that may release these.
+                room = out.reserve(), if behind && !held_due => match room {
                     // Slow proxies get no queue. When there is room, the newest change or topology
                     // is sent.
                     Ok(room) => if let Some((epoch, message)) = self.links.feed.after(self.at) {
@@ -264,6 +278,7 @@ impl Stream {
             }
             Some(Body::Done(done)) => self.links.registry.done(done),
             Some(Body::Demand(demand)) => self.claim.report(demand),
+            Some(Body::HeldWrites(held)) => self.links.held.report(self.process, held),
             Some(Body::Flush(flush)) => self.record(flush),
             Some(Body::Scripts(message)) => self.scripts.take(message),
             Some(Body::Register(_)) => {

@@ -245,7 +245,8 @@ fn group(group: &api::Group, rates: Option<&BTreeMap<&str, u64>>) -> Value {
     };
     object([
         ("slots", json!(group.slots)),
-        ("write_acks", json!(group.write_acks)),
+        ("write_acks", if group.has_auto_acks { Value::Null } else { json!(group.write_acks) }),
+        ("is_protected", json!(group.is_protected)),
         ("out_of_sync", json!(group.out_of_sync)),
         ("promotion", json!(promotion)),
         ("promotion_failure", reason(group.promotion_failure_code.as_ref())),

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use codis_problems::{Problem, problem};
 use codis_proto::meta::v1 as pb;
 use codis_reconcile::{Answer, Observation};
+use codis_state::in_sync::{self, Membership};
 use codis_state::maintenance;
 use codis_state::settings::write_acks;
 use codis_state::spares::members;
@@ -29,7 +30,12 @@ pub(in crate::server) fn is_ready(
         // The primary may have no data for such a group.
         Some(_) => world.is_in_step(group, server) || !world.has_slots(group.id),
         None if group.servers[0] == *server => polled.is_serving() && polled.last.is_master(),
-        None => world.is_in_step(group, server) && !server.incomplete && server.awaited_tick == 0,
+        None => {
+            let membership = in_sync::membership(&in_sync::of(world.data, group), &server.address);
+            world.is_in_step(group, server)
+                && !server.incomplete
+                && membership == Membership::Member
+        }
     }
 }
 

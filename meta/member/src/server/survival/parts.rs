@@ -9,6 +9,7 @@ use codis_proto::meta::v1 as pb;
 use codis_raft::node::{Gone, Node};
 use codis_reconcile::{Machines, Observation, Polled};
 use codis_service::names::Names;
+use codis_state::in_sync::{self, Membership};
 use codis_state::settings::{self, Setting};
 use codis_state::spares::members;
 
@@ -133,8 +134,10 @@ impl Surroundings {
         poll: &BTreeMap<String, Polled>,
     ) -> Option<api::Survival> {
         let facts = |address: &str| poll.get(address).map(|polled| &polled.last);
-        let works = |server: &pb::Server, is_master: bool| {
-            let is_whole = server.in_step && !server.incomplete && server.deposed.is_none();
+        let works = |group: &pb::Group, server: &pb::Server| {
+            let membership = in_sync::membership(&in_sync::of(data, group), &server.address);
+            let is_whole = membership == Membership::Member && !server.incomplete;
+            let is_master = group.servers[0].address == server.address;
             poll.get(&server.address).is_some_and(|polled| match is_master {
                 true => polled.is_serving(),
                 false => is_whole && polled.answer().is_some_and(Observation::is_linked),
@@ -174,17 +177,17 @@ pub(super) fn planned(data: &pb::State, facts: Facts<'_>, machines: &Machines) -
     groups((data, data.slots.iter().map(home).collect()), facts, machines, |_, _| true)
 }
 
-/// The groups with these ids. `works` gets a server, and whether it is the master.
+/// The groups with these ids. `works` gets a server with its group.
 fn groups(
     (data, ids): (&pb::State, BTreeSet<u32>),
     facts: Facts<'_>,
     machines: &Machines,
-    works: impl Fn(&pb::Server, bool) -> bool,
+    works: impl Fn(&pb::Group, &pb::Server) -> bool,
 ) -> Vec<Part> {
     let fails_over =
         settings::number(data, Setting::FailoverAfter) > 0 || !data.sentinels.is_empty();
     let part = |group: &pb::Group| {
-        let working = group.servers.iter().enumerate().filter(|(at, it)| works(it, *at == 0));
+        let working = group.servers.iter().enumerate().filter(|(_, it)| works(group, it));
         let mut processes: Vec<_> = working
             .map(|(at, it)| Process {
                 machine: machines.of(&it.address).to_owned(),
@@ -194,14 +197,19 @@ fn groups(
             })
             .collect();
         // Its failover has not ended, and may never do so.
-        if group.servers.first().is_none_or(|master| !works(master, true)) {
+        if group.servers.first().is_none_or(|master| !works(group, master)) {
             processes.clear();
         }
         let acks = settings::write_acks(data, group) as usize;
         let own = group.servers.iter().filter_map(|it| facts(&it.address)?.min_replicas()).max();
         let needed = 1 + acks.max(own.unwrap_or(0) as usize);
         // A failover must find one of the replicas that have confirmed the last write.
-        let witnesses = if acks > 0 { members(group).count().saturating_sub(acks) } else { 0 };
+        let witnesses = match in_sync::acks(data, group) as usize {
+            0 => 0,
+            // With `auto`, a replica that does not work has left the in-sync set.
+            1 if acks == 0 => processes.len().saturating_sub(1),
+            acks => members(group).count().saturating_sub(acks),
+        };
         Part { kind: Kind::Group(group.id), processes, needed: (needed, needed.max(witnesses)) }
     };
     ids.iter().filter_map(|id| data.groups.get(id)).map(part).collect()

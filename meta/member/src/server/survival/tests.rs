@@ -25,7 +25,9 @@ fn product(groups: &[&str], members: &str, proxies: &str) -> Product {
             poll.insert(address.clone(), seen.into());
             servers.push(pb::Server { address, datacenter, in_step: true, ..Default::default() });
         }
-        data.groups.insert(id, pb::Group { id, servers, ..Default::default() });
+        let mut group = pb::Group { id, servers, ..Default::default() };
+        group.in_sync = Some(codis_state::in_sync::of_replicas_in_step(&data, &group));
+        data.groups.insert(id, group);
         data.slots.push(pb::Slot { group: id, ..Default::default() });
     }
     for (id, (machine, zone)) in (1..).zip(sites(members)) {
@@ -93,9 +95,12 @@ fn only_what_works_now_counts() {
 #[test]
 fn a_master_and_the_only_replica_with_a_confirmed_write_must_not_share_a_machine() {
     let mut product = product(&["a a b c"], "a b c", "a b");
+    for acks in ["auto", "1"] {
+        product.set("write_acks", acks);
+        assert_eq!(product.survival().text, "Does not survive the loss of machine a (group 1)");
+    }
+    product.set("write_acks", "0");
     assert!(product.survival().any_machine);
-    product.set("write_acks", "1");
-    assert_eq!(product.survival().text, "Does not survive the loss of machine a (group 1)");
 }
 
 #[test]

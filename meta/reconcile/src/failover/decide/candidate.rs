@@ -2,6 +2,7 @@
 
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
+use codis_state::in_sync::Membership;
 
 use super::flaw::Flaw;
 use super::lineage::{Age, Last, compare};
@@ -106,12 +107,15 @@ pub(crate) struct Candidate {
     pub(crate) datacenter: String,
     pub(crate) data: Data,
     pub(crate) tenure: Tenure,
+    pub(crate) membership: Membership,
     pub(crate) past: Past,
     pub(crate) syncing: Syncing,
     pub(crate) run: Run,
     pub(crate) link: Link,
     /// It has skipped commands, so it lacks writes that its tick and its offset include.
     pub(crate) is_incomplete: bool,
+    /// As a master it would evict keys, which nobody has accepted.
+    pub(crate) is_too_small: bool,
 }
 
 /// The replicas of a group, as candidates.
@@ -190,16 +194,19 @@ impl Candidate {
             seen.is_told_to_follow(&group.master.address) && (server.has_followed || has_copied)
         };
         let restarted = server.restarted || seen.is_some_and(is_new_run);
+        let must_fit = !group.always_fails_over() && !group.accepts_small_master;
         Candidate {
             address: server.address.clone(),
             datacenter: server.datacenter.clone(),
             data,
             tenure,
+            membership: group.membership(&server.address),
             past,
             syncing,
             run: if restarted { Run::Restarted } else { Run::Same },
             link: if seen.is_some_and(follows) { Link::Master } else { Link::Other },
             is_incomplete: seen.is_some_and(|seen| is_incomplete(&seen.info, server)),
+            is_too_small: must_fit && seen.is_some_and(|seen| would_evict(seen, master)),
         }
     }
 
@@ -228,6 +235,7 @@ impl Candidate {
         match seen.has_failing_aof() {
             true => Err(Flaw::AofFails),
             false if priority(seen) == 0 => Err(Flaw::PriorityZero),
+            false if self.is_too_small => Err(Flaw::TooSmall),
             false => Ok(seen),
         }
     }
@@ -304,36 +312,45 @@ impl Candidate {
         }
     }
 
+    /// Whether a proxy may have counted its confirmations.
+    pub(crate) fn is_witness(&self) -> bool {
+        self.membership != Membership::Out
+    }
+
     /// Why it may have confirmed writes that `best` lacks.
-    pub(crate) fn may_have_more(&self, best: &Observation, last: &Last) -> Option<Flaw> {
-        let in_step = self.tenure == Tenure::InStep;
-        let seen = match &self.data {
-            Data::Unknown(_) => return self.whole().err().filter(|_| self.is_awaited()),
-            _ if self.is_deposed() => return None,
-            Data::Whole(seen) => seen,
-            // A replica confirms no write before it has all data.
-            Data::Loading | Data::Empty(_) | Data::Foreign(_) => {
-                return self.whole().err().filter(|_| in_step);
-            }
+    pub(crate) fn may_have_more(&self, best: &Observation) -> Option<Flaw> {
+        let flaw = match self.whole().map(|seen| compare(seen, best)) {
+            Err(flaw) => Some(flaw),
+            Ok(None) => Some(Flaw::Undated),
+            Ok(Some(order)) if order.is_gt() => Some(Flaw::HasMore),
+            Ok(Some(_)) => (self.run == Run::Restarted).then_some(Flaw::Restarted),
         };
-        // One that has come back confirms writes before it counts as in step.
-        if !self.has_own_data() && self.syncing != Syncing::Running {
-            return None;
-        }
-        let may_have_had_more = last.tick == 0 || seen.tick + 1 < last.tick.max(best.tick);
-        if in_step && self.run == Run::Restarted && may_have_had_more {
-            return Some(Flaw::Restarted);
-        }
-        match compare(seen, best) {
-            Some(order) => order.is_gt().then_some(Flaw::HasMore),
-            None => Some(Flaw::Undated),
-        }
+        flaw.filter(|_| self.is_witness())
+    }
+
+    /// Whether it shows that `best` has the writes from before the in-sync set was settled.
+    pub(crate) fn vouches_for(&self, best: &Observation) -> bool {
+        self.membership == Membership::Member && self.may_have_more(best).is_none()
     }
 
     /// Why it cannot replace a master that is down, if it cannot.
     pub(crate) fn flaw(&self, last: &Last) -> Option<Flaw> {
         self.sound().and(self.eligible(last)).err()
     }
+}
+
+/// Whether a replica would evict keys that `master` could hold. If the leader has never seen that
+/// master, only a quarter above the limit counts, because the replica of a full one is close to it.
+fn would_evict(seen: &Observation, master: Option<&Observation>) -> bool {
+    let memory = &seen.info.memory;
+    let is_too_small = match master.filter(|master| master.unix_ms > 0) {
+        Some(master) => seen.is_too_small_beside(master),
+        None => {
+            !seen.is_copying()
+                && memory.counted_bytes() > memory.limit_bytes().map(|it| it + it / 4)
+        }
+    };
+    seen.eviction().is_some() && is_too_small
 }
 
 /// A server's `replica-priority`. The lowest one is preferred, except for 0.

@@ -7,16 +7,17 @@
 //! | 3 | The most data wins. Ties: no flaw, oldest release, no failed attempt, zone, priority. |
 //! | 4 | A fitter replica takes the winner's place if it can copy the rest from it. |
 //! | 5 | Otherwise a winner with a [flaw](Candidate::sound) yields to the best one without. |
-//! | 6 | With `write_acks`, fewer than that many servers may have more data than the result. |
+//! | 6 | Fewer replicas of the in-sync set than confirm a write may have more than the result. |
 //!
-//! Replicas that are too small for the data are left out, if the result then has no loss to list.
+//! Replicas that are short of memory are left out, if the result then has no loss to list. The
+//! result is *in sync* if it has all data of a member of the set, and no confirmation is lost.
 
 use std::cmp::{Ordering, Reverse};
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
 
-use super::candidate::{Candidate, CandidateStatus, Link, Past, Syncing, priority};
+use super::candidate::{Candidate, CandidateStatus, Link, Past, Syncing, Tenure, priority};
 use super::flaw::{Flaw, Flaws, Obstacle};
 use super::lineage::{Age, Last, can_resume, compare};
 use super::loss;
@@ -34,7 +35,9 @@ pub(crate) struct Successor {
     pub(crate) address: String,
     /// The data that it must have; empty if its data was not compared.
     pub(crate) data: Recency,
-    /// What it lacks, unless that is at most a second of writes.
+    /// It has every acknowledged write. If replicas confirm none, it only lags by little.
+    pub(crate) is_in_sync: bool,
+    /// What it lacks, unless it is in sync and that is at most a second of writes.
     pub(crate) loss: Option<pb::Loss>,
     /// A replica from which it must copy the last writes first.
     pub(crate) donor: Option<String>,
@@ -65,7 +68,7 @@ impl<'a> Election<'a> {
         self.has_confirmed(data).map(|()| successor)
     }
 
-    /// Steps 2 to 5, if possible without the replicas that would evict keys, or expire them early.
+    /// Steps 2 to 5, if possible without the replicas that lack memory, or expire keys early.
     fn select_with_room(&self) -> Option<(Successor, &'a Observation)> {
         let eligible = self.eligible();
         let keeps_keys = |it: &Entry<'a>| {
@@ -90,11 +93,10 @@ impl<'a> Election<'a> {
     }
 
     fn eligible(&self) -> Vec<Entry<'a>> {
-        // `failover_max_lag` may allow more than a replica lacks that has fallen out of step.
+        // It is not in sync, and so takes over only if waiting gains nothing.
         let is_allowed = |one: &Candidate, seen: &Observation| {
             matches!(one.status(seen), CandidateStatus::InStep | CandidateStatus::Lagging)
-                && self.group.acks == 0
-                && self.last.lag_of(seen).is_some_and(|lag| Some(lag) <= self.group.lag_max)
+                && one.tenure != Tenure::New
                 && !seen.has_lost_tick()
         };
         let eligible = |one: &'a Candidate| {
@@ -174,6 +176,10 @@ impl<'a> Election<'a> {
 
     /// Steps 3 to 5. Returns the successor, and the answer of the server whose data it gets.
     pub(crate) fn select(&self, entries: &[Entry<'a>]) -> Option<(Successor, &'a Observation)> {
+        // It has confirmed the writes that it has skipped, so no other copy may be passed over.
+        let is_complete = |one: &Candidate| one.whole().is_ok() && !one.is_incomplete;
+        let may_skip = self.group.acks == 0
+            || self.group.minimum_acks == 0 && !self.candidates.iter().any(is_complete);
         let among = |counts: fn(&Candidate) -> bool| {
             let entries = entries.iter().copied().filter(|(one, _)| counts(one));
             let winner = self.best(entries.clone())?;
@@ -182,8 +188,7 @@ impl<'a> Election<'a> {
         let (target, winner) = among(|_| true)
             .filter(|((target, _), _)| target.sound().is_ok())
             .or_else(|| among(|one| one.sound().is_ok()))
-            // It has confirmed the writes that it has skipped.
-            .or_else(|| among(|one| one.promotable().is_ok()).filter(|_| self.group.acks == 0))?;
+            .or_else(|| among(|one| one.promotable().is_ok()).filter(|_| may_skip))?;
         Some((self.successor(target, winner), winner.1))
     }
 
@@ -208,10 +213,13 @@ impl<'a> Election<'a> {
 
     /// `target` as the master, with the data of `winner`.
     pub(crate) fn successor(&self, (target, _): Entry<'_>, (winner, data): Entry<'_>) -> Successor {
+        let is_vouched = self.candidates.iter().chain([winner]).any(|it| it.vouches_for(data));
+        let is_in_sync = is_vouched && !target.is_incomplete && self.doubts(data).is_empty();
         Successor {
             address: target.address.clone(),
             data: Recency::of(data),
-            loss: loss::of(self, target, data),
+            is_in_sync,
+            loss: loss::of(self, (target, data), is_in_sync),
             donor: (winner.address != target.address).then(|| winner.address.clone()),
         }
     }
@@ -222,11 +230,17 @@ impl<'a> Election<'a> {
         (one.sound().is_ok(), followers.count())
     }
 
-    /// Step 6: checks that `best` has every write that `write_acks` replicas have confirmed.
-    fn has_confirmed(&self, best: &Observation) -> Result<(), Obstacle> {
-        let doubt = |one: &'a Candidate| Some((one, one.may_have_more(best, self.last)?));
+    /// The replicas that may have confirmed a write which `best` lacks, if they are enough for that.
+    fn doubts(&self, best: &Observation) -> Vec<(&'a Candidate, Flaw)> {
+        let doubt = |one: &'a Candidate| Some((one, one.may_have_more(best)?));
         let doubts: Vec<_> = self.candidates.iter().filter_map(doubt).collect();
-        if self.group.acks == 0 || doubts.len() < self.group.acks as usize {
+        if (1..=doubts.len()).contains(&(self.group.acks as usize)) { doubts } else { Vec::new() }
+    }
+
+    /// Step 6: checks that no replica may still have a confirmed write that `best` lacks.
+    fn has_confirmed(&self, best: &Observation) -> Result<(), Obstacle> {
+        let doubts = self.doubts(best);
+        if doubts.iter().all(|(_, flaw)| matches!(flaw, Flaw::Empty | Flaw::Restarted)) {
             return Ok(());
         }
         let explained = doubts.into_iter().flat_map(|(one, doubt)| {

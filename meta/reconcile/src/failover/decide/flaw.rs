@@ -1,5 +1,6 @@
 //! Why a replica cannot replace its master, or keeps another server from it.
 
+use codis_conventions::shell::word;
 use codis_problems::{Problem, Reason, problem, reason};
 
 /// See the module documentation.
@@ -11,6 +12,8 @@ pub(crate) enum Flaw {
     Empty,
     AofFails,
     PriorityZero,
+    /// As a master, it would evict keys.
+    TooSmall,
     Skipped,
     Deposed,
     /// Its tick is behind that of the master.
@@ -32,6 +35,7 @@ impl Flaw {
             Self::Empty => problem!(CandidateEmpty { server, group }),
             Self::AofFails => problem!(CandidateAofFails { server, group }),
             Self::PriorityZero => problem!(CandidatePriorityZero { server, group }),
+            Self::TooSmall => problem!(CandidateTooSmall { server, group, quoted: word(server) }),
             Self::Skipped => problem!(CandidateSkipped { server, group }),
             Self::Deposed => problem!(CandidateDeposed { server, group }),
             Self::Behind => problem!(CandidateBehind { server, group }),

@@ -131,9 +131,10 @@ fn unreachable(inputs: Inputs<'_>, refused: bool) -> Decided<Vec<Action>> {
     };
     // A proxy that has not reported it as silent may still write there.
     let has_users = votes.against(Duration::ZERO) + votes.idle < users;
-    let state = match has_users && !refused {
-        true => Previous::InUse,
-        false => Previous::Away,
+    let state = match (refused, has_users) {
+        (true, _) => Previous::Refuses,
+        (false, true) => Previous::InUse,
+        (false, false) => Previous::Away,
     };
     let since = memory.master.silent_since(&votes, facts.now);
     match judge(&SilentMaster {
@@ -223,16 +224,18 @@ enum Previous {
     Away,
     /// The same, and some proxy may reach it now.
     InUse,
+    /// Nothing listens at its address, so it may return with what it has on its disk.
+    Refuses,
     /// It will answer when it has loaded its data.
     Loading,
     /// Waiting for it gains nothing.
     Useless,
 }
 
-/// Replaces a master that serves no clients with the best replica. One that lacks too much waits.
+/// Replaces a master that serves no clients with the best replica. One that is not in sync waits
+/// for as long as a server with more data may return.
 fn fail_over(inputs: Inputs<'_>, previous: Previous, reason: Reason) -> Decided<Vec<Action>> {
-    let Inputs { group, memory, facts } = inputs;
-    let candidates = electable(inputs)?;
+    let (group, candidates) = (inputs.group, electable(inputs)?);
     let mut successor = match elect(inputs, &candidates, |election| election.choose()) {
         Ok(successor) => successor,
         Err(obstacle) => {
@@ -240,24 +243,23 @@ fn fail_over(inputs: Inputs<'_>, previous: Previous, reason: Reason) -> Decided<
             return Ok(vec![report!(inputs, MasterDown { reason, obstacle }, flaws)]);
         }
     };
-    let waits = successor.loss.is_some_and(|it| loss::exceeds_limit(group, &it))
-        && loss::may_return(inputs, &candidates);
-    let left = (memory.master.served + group.lag_wait).saturating_duration_since(facts.now);
+    let is_gone = previous == Previous::Refuses && loss::is_gone(inputs, &candidates);
+    let may_return = !is_gone || candidates.iter().any(Candidate::is_awaited);
+    let waits = loss::lacks_too_much(&successor) && may_return && !group.always_fails_over();
     match previous {
         // The poll reports its progress.
-        Previous::Loading if waits && !group.lag_wait.is_zero() => {
+        Previous::Loading if waits => {
             return Ok(vec![Action::Report(About::Master(group.id), None)]);
         }
-        Previous::Away | Previous::InUse if waits && !left.is_zero() => {
-            let (successor, seconds) = (&successor.address, left.as_secs() + 1);
-            let quoted = word(successor);
-            return Ok(vec![report!(inputs, FailoverWaits { successor, seconds, quoted })]);
+        Previous::Away | Previous::InUse | Previous::Refuses if waits => {
+            let (successor, quoted) = (&successor.address, word(&successor.address));
+            return Ok(vec![report!(inputs, FailoverWaits { successor, quoted })]);
         }
         Previous::InUse if group.acks == 0 || group.may_relink(&successor.address) => {
             let none = pb::Loss { lag_ms: Some(0), ..pb::Loss::default() };
             successor.loss.get_or_insert(none).in_use = true;
         }
-        Previous::Away | Previous::InUse | Previous::Loading | Previous::Useless => {}
+        _ => {}
     }
     Ok(vec![replace(inputs, successor, reason)])
 }

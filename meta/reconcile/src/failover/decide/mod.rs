@@ -9,6 +9,7 @@
 //! | [`judge`] | whether a master is down: the leader *and* most proxies must get no answer |
 //! | [`choice`] | which [`candidate`] replaces it |
 //! | [`flaw`] | nothing: it has the reasons why a candidate does not |
+//! | [`in_sync`] | which replicas join or leave the in-sync set |
 //! | [`lineage`] | which of two servers has more data |
 //! | [`links`] | which replicas have a connection that does not lead to their master |
 //! | [`loss`] | what a failover would lose, and whether it waits for a server with more |
@@ -24,6 +25,7 @@ pub(crate) mod backlog;
 pub(crate) mod candidate;
 pub(crate) mod choice;
 pub(crate) mod flaw;
+pub(crate) mod in_sync;
 mod judge;
 pub(crate) mod lineage;
 mod links;
@@ -52,10 +54,10 @@ pub(crate) struct Inputs<'a> {
 }
 
 impl Inputs<'_> {
-    /// Whether the group of this restarted master is a cache. A server may have lost its
+    /// Whether the group of this restarted master is volatile. A server may have lost its
     /// configuration together with its data, so its former process counts too.
-    fn is_cache(self, master: &Observation) -> bool {
+    fn is_volatile(self, master: &Observation) -> bool {
         let may_persist = self.memory.master.last.may_persist || master.may_persist();
-        !may_persist && self.group.is_cache(self.facts.poll())
+        !may_persist && self.group.is_volatile(self.facts.poll())
     }
 }

@@ -73,12 +73,12 @@ fn holder_of_its_data<'a>(inputs: Inputs<'a>, master: &Observation) -> Option<&'
     let lacks_it = master.group != group.id && master.tick == 0 && group.has_restarted(master);
     let is_anonymous = master.announces(&group.master.address) != Some(true);
     // Whatever a server of a cache has loaded is from an old file.
-    let is_cache = inputs.is_cache(master);
+    let is_volatile = inputs.is_volatile(master);
     facts
         .poll()
         .iter()
         .find(has_it)
-        .filter(|_| lacks_it && is_anonymous && !is_cache)
+        .filter(|_| lacks_it && is_anonymous && !is_volatile)
         .map(|(address, _)| address)
 }
 

@@ -61,7 +61,7 @@ pub(super) fn loss(inputs: Inputs<'_>, seen: &Observation) -> Option<pb::DataLos
         extent: extent.into(),
         lag_ms: ticks.saturating_mul(1000),
         keys: keys.map(|before| pb::KeyCounts { before, after: seen.keys_of_clients() }),
-        expires: inputs.is_cache(seen),
+        expires: inputs.is_volatile(seen),
         tick: seen.tick,
         ..pb::DataLoss::default()
     })

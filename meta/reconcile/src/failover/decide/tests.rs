@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use codis_problems::Reason;
 use codis_proto::meta::v1 as pb;
+use codis_state::in_sync::Membership;
 use pb::data_loss::Extent;
 
 use super::candidate::{Candidate, Data, Link, Past, Run, Syncing, Tenure};
@@ -28,11 +29,13 @@ fn with(seen: &Observation, address: &str) -> Candidate {
         datacenter: String::new(),
         data: Data::of(seen),
         tenure: Tenure::InStep,
+        membership: Membership::Member,
         past: Past::None,
         syncing: Syncing::No,
         run: Run::Same,
         link: Link::Other,
         is_incomplete: false,
+        is_too_small: false,
     }
 }
 
@@ -44,6 +47,10 @@ fn replica(address: &str, tick: u64, info: &str) -> Candidate {
 /// The same at an offset of the history `x`.
 fn at(address: &str, tick: u64, offset: u64, info: &str) -> Candidate {
     replica(address, tick, &format!("master_replid:x slave_repl_offset:{offset} {info}"))
+}
+
+fn outside(one: Candidate) -> Candidate {
+    Candidate { membership: Membership::Out, ..one }
 }
 
 fn restarted(one: Candidate) -> Candidate {
@@ -62,7 +69,7 @@ fn elect<T>(
 ) -> T {
     let master = pb::Server { datacenter: "here".into(), restarted: true, ..Default::default() };
     let after = Duration::from_secs(2);
-    let group = Group { master, acks, after, ..Group::default() };
+    let group = Group { master, acks, minimum_acks: acks, after, ..Group::default() };
     let releases: Vec<_> = candidates.iter().filter_map(Candidate::seen).collect();
     rule(Election { group: &group, candidates, last: &Last::at(last), releases: &releases })
 }
@@ -143,7 +150,7 @@ fn the_release_that_all_can_follow_is_chosen_if_it_can_get_the_last_writes() {
 }
 
 #[test]
-fn a_replica_that_would_evict_keys_is_the_last_resort_and_no_donor() {
+fn a_replica_that_may_evict_keys_is_the_last_resort_and_no_donor() {
     let full = "used_memory:10 maxmemory:9 maxmemory_policy:allkeys-lru \
                 repl_backlog_first_byte_offset:21";
     let small = Candidate { datacenter: "here".to_owned(), ..at("small", 7, 50, full) };
@@ -237,7 +244,8 @@ fn a_replica_that_has_just_come_back_counts_before_it_is_in_step() {
     assert_eq!(chosen(&[late.clone(), back.clone()]), "back");
     let beside = |one: Candidate| choose(&[late.clone(), one], 1, 7).map(|it| it.address);
     assert!(beside(away(back.clone())).is_err(), "it may have confirmed a write alone");
-    assert_eq!(beside(Candidate { link: Link::Other, ..back.clone() }).as_deref(), Ok("late"));
+    let unrelated = outside(Candidate { link: Link::Other, ..back.clone() });
+    assert_eq!(beside(unrelated).as_deref(), Ok("late"));
     for last in [0, 9] {
         let why = choose(std::slice::from_ref(&back), 0, last).expect_err("it may lack writes");
         assert_eq!(why.flaws()[0].1, Flaw::NeverCaughtUp);
@@ -343,7 +351,6 @@ fn a_replica_has_all_confirmed_writes_if_fewer_than_write_acks_replicas_may_have
     let never = at("e", 9, 51, "slave_priority:0");
     for (one, flaws) in [
         (&silent, vec![Flaw::Unknown(Reason::quote("away"))]),
-        (&came_back, vec![Flaw::Restarted]),
         (&never, vec![Flaw::HasMore, Flaw::PriorityZero]),
     ] {
         let flaws = flaws.into_iter().map(|flaw| (one.address.clone(), flaw)).collect();
@@ -351,11 +358,47 @@ fn a_replica_has_all_confirmed_writes_if_fewer_than_write_acks_replicas_may_have
         assert!(judged(0, one).is_ok() && judged(2, one).is_ok());
     }
     assert!(judged(1, &at("c", 3, 7, "")).is_ok(), "it says how little it has");
-    assert!(judged(1, &Candidate { tenure: Tenure::Behind, ..silent.clone() }).is_ok());
-    let synced = |one| Candidate { tenure: Tenure::New, syncing: Syncing::Running, ..one };
-    assert!(judged(1, &synced(replica("n", 0, ""))).is_ok(), "it has never had any data");
-    assert!(judged(1, &synced(silent)).is_err(), "it may have received all");
-    assert!(judged(1, &synced(at("b", 9, 50, ""))).is_ok());
+    let is_in_sync = |acks, one: &Candidate| judged(acks, one).map(|it| it.is_in_sync);
+    assert_eq!([1, 2].map(|acks| is_in_sync(acks, &came_back)), [Ok(false), Ok(true)]);
+    assert_eq!(is_in_sync(1, &outside(silent.clone())), Ok(true), "it has confirmed nothing");
+    for membership in [Membership::Joining, Membership::Leaving] {
+        assert!(judged(1, &Candidate { membership, ..silent.clone() }).is_err());
+    }
+}
+
+#[test]
+fn a_successor_is_in_sync_only_with_all_data_of_a_member() {
+    use Membership::{Joining, Member, Out};
+    let one =
+        |membership, offset| Candidate { membership, ..at(&format!("{offset}"), 9, offset, "") };
+    for (candidates, is_in_sync) in [
+        (vec![one(Member, 50)], true),
+        (vec![one(Joining, 50)], false),
+        (vec![one(Out, 50)], false),
+        (vec![restarted(one(Member, 50))], false),
+        (vec![one(Member, 50), one(Joining, 60)], true),
+    ] {
+        let successor = choose(&candidates, 1, 9).expect("it has recent data");
+        let found = (successor.is_in_sync, successor.loss.is_none());
+        assert_eq!(found, (is_in_sync, is_in_sync), "{candidates:?}");
+    }
+}
+
+#[test]
+fn a_replica_that_would_evict_keys_takes_over_only_in_a_cache_or_with_consent() {
+    let small = "role:slave used_memory:20 maxmemory:10 maxmemory_policy:volatile-lru";
+    let replica = pb::Server { address: "a:1".into(), in_step: true, ..Default::default() };
+    let group = Group { replicas: vec![replica], ..Group::default() };
+    let flaw = |group: &Group, info: &str| {
+        let mut facts = Facts::new(Default::default(), tokio::time::Instant::now(), 0);
+        facts.add("a:1", Ok(seen(7, info)));
+        super::candidate::candidates(group, &facts).expect("it has all facts")[0].sound().err()
+    };
+    assert_eq!(flaw(&group, small), Some(Flaw::TooSmall));
+    assert_eq!(flaw(&group, &format!("{small} used_memory:11")), None, "it is only full");
+    assert_eq!(flaw(&group, &format!("{small} maxmemory_policy:noeviction")), None);
+    assert_eq!(flaw(&Group { is_stored_as_cache: true, ..group.clone() }, small), None);
+    assert_eq!(flaw(&Group { accepts_small_master: true, ..group }, small), None);
 }
 
 #[test]
@@ -387,7 +430,8 @@ fn a_restarted_master_is_admitted_only_if_no_replica_has_more() {
 #[test]
 fn a_restarted_master_waits_for_a_silent_replica_until_there_is_evidence() {
     let silent = away(at("a", 100, 500, ""));
-    let outdated = Candidate { tenure: Tenure::Behind, ..silent.clone() };
+    let outdated = outside(Candidate { tenure: Tenure::Behind, ..silent.clone() });
+    let new = Candidate { tenure: Tenure::New, ..outdated.clone() };
     let loading = Candidate { data: Data::Loading, ..silent.clone() };
     let aof = |tick| master(tick, "aof_enabled:1 db0:keys=9");
     // After how many seconds it is admitted.
@@ -406,7 +450,7 @@ fn a_restarted_master_waits_for_a_silent_replica_until_there_is_evidence() {
         (master(70, ""), &outdated, (1, 100), Some(0)),
         (master(69, ""), &outdated, (0, 100), None),
         (master(70, ""), &outdated, (0, 0), None),
-        (master(0, ""), &Candidate { tenure: Tenure::New, ..silent.clone() }, (1, 100), Some(0)),
+        (master(0, ""), &new, (1, 100), Some(0)),
     ] {
         let is_admitted = |s: &u64| fate(&master, std::slice::from_ref(one), known, *s) == "admit";
         assert_eq!((0..100).chain([DAY_S]).find(is_admitted), after_s, "{master:?} {one:?}");
@@ -456,7 +500,7 @@ fn only_a_replica_that_has_copied_in_this_run_is_known_to_lack_the_data_of_its_g
 fn a_replaced_master_counts_only_if_the_data_of_its_successor_is_gone() {
     let past = Past::Replaced { epoch: 5, successor_tick: 9, has_successors_data: false };
     let old = with(&seen(20, "role:master master_replid:x"), "old");
-    let old = Candidate { past, tenure: Tenure::Behind, ..old };
+    let old = outside(Candidate { past, tenure: Tenure::Behind, ..old });
     let with_order = |order, seen| Observation { marks: Some(Marks { fence: 0, order }), ..seen };
     let other = |order| with(&with_order(order, seen(9, "role:slave master_replid:y")), "a");
     let beside =
@@ -560,13 +604,23 @@ fn a_master_that_shuts_down_is_replaced_only_by_a_replica_with_all_its_writes() 
     assert_eq!(complete(&[new, old(50)]).as_deref(), Some("old"));
 }
 
+/// An in-sync set with those of these replicas that are in step.
+pub(crate) fn members_in_step(replicas: &[pb::Server]) -> pb::InSyncSet {
+    let member =
+        pb::in_sync_set::Replica { membership: Membership::Member.into(), ..Default::default() };
+    let in_step = replicas.iter().filter(|it| it.in_step);
+    let replicas = in_step.map(|it| (it.address.clone(), member.clone())).collect();
+    pb::InSyncSet { replicas, ..Default::default() }
+}
+
 /// The failover of a group with `write_acks=2`, whose master is silent for one proxy. `other` is a
 /// replica that could not be cut off. The last sync of the best one has failed.
 fn fail_over_beside(other: pb::Server, proxies: usize) -> (Option<pb::Loss>, Vec<String>) {
     let (address, sync_failure_code) = ("best".into(), Some(Default::default()));
     let best = pb::Server { address, sync_failure_code, in_step: true, ..Default::default() };
     let (replicas, after) = (vec![best, other], Duration::from_secs(2));
-    let group = &Group { replicas, after, proxies, acks: 2, ..Group::default() };
+    let in_sync = members_in_step(&replicas);
+    let group = &Group { replicas, in_sync, after, proxies, acks: 2, ..Group::default() };
     let failed = tokio::time::Instant::now();
     let mut facts = Facts::new(Default::default(), failed + 2 * after, 0);
     facts.add_cut(group, [("other".to_owned(), Reason::quote("it loads"))].into());

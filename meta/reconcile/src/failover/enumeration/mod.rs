@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
+use codis_state::in_sync::Membership::{Joining, Member};
 use codis_testbed::sized;
 use tokio::time::Instant;
 
@@ -14,7 +15,7 @@ use super::act::Action;
 use super::decide::Inputs;
 use super::decide::choice::Successor;
 use super::decide::master::decide;
-use super::decide::tests::seen;
+use super::decide::tests::{members_in_step, seen};
 use super::gate::{self, Ground, Objection, Snapshot};
 use super::group::Group;
 use super::memory::Memory;
@@ -28,12 +29,27 @@ const ADDRESSES: [&str; 3] = ["m:1", "a:1", "b:1"];
 struct Case {
     /// The master first.
     servers: Vec<ServerCase>,
-    write_acks: u32,
+    mode: Mode,
     /// The leader was elected after the failure.
     is_leader_new: bool,
     /// Every bounded wait is over.
     has_waited: bool,
 }
+
+/// Which writes were acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// All that the master has run. The members lag by under a second.
+    Asynchronous,
+    /// Those that a member has confirmed.
+    Protected,
+    /// All that the master has run, because the replicas have only begun to join.
+    Joining,
+    /// The same, because they have left.
+    Left,
+}
+
+const MODES: [Mode; 4] = [Mode::Asynchronous, Mode::Protected, Mode::Joining, Mode::Left];
 
 /// A group that serves again.
 #[derive(Debug)]
@@ -49,16 +65,32 @@ fn place_of(address: &str) -> usize {
 }
 
 impl Case {
+    fn is_cache(&self) -> bool {
+        self.servers[0].writes == Writes::None && self.mode == Mode::Asynchronous
+    }
+
     fn group(&self) -> Group {
         let mut records = self.servers.iter().zip(ADDRESSES).map(|(one, at)| one.record(at));
+        let (master, replicas) =
+            (records.next().expect("it has a master"), Vec::from_iter(records));
+        let mut in_sync = members_in_step(&replicas);
+        in_sync.replicas.retain(|address, replica| {
+            let server = self.servers[place_of(address)];
+            replica.set_membership(if self.mode == Mode::Joining { Joining } else { Member });
+            match self.mode {
+                Mode::Asynchronous => server.is_restarted() || server.writes.until_s() == END_S,
+                Mode::Protected | Mode::Joining => true,
+                Mode::Left => false,
+            }
+        });
         Group {
             id: 1,
-            master: records.next().expect("it has a master"),
-            replicas: records.collect(),
-            acks: self.write_acks,
+            master,
+            replicas,
+            in_sync,
+            acks: (self.mode != Mode::Asynchronous).into(),
+            is_stored_as_cache: self.is_cache(),
             after: Duration::from_secs(2),
-            lag_max: Some(Duration::from_secs(1)),
-            lag_wait: Duration::from_secs(30),
             busy_wait: Duration::from_secs(10),
             ..Group::default()
         }
@@ -83,9 +115,9 @@ impl Case {
     fn run(&self) -> Option<Outcome> {
         let (group, failed) = (&self.group(), Instant::now() + Duration::from_secs(END_S));
         let (memory, master) = (&self.memory(group, failed), self.servers[0]);
-        let is_cache = master.writes == Writes::None && !self.is_leader_new;
-        let poll =
-            is_cache.then(|| (ADDRESSES[0].to_owned(), seen(0, "aof_enabled:0 save:\"\"").into()));
+        let is_volatile = master.writes == Writes::None && !self.is_leader_new;
+        let poll = is_volatile
+            .then(|| (ADDRESSES[0].to_owned(), seen(0, "aof_enabled:0 save:\"\"").into()));
         let now = failed + Duration::from_secs(if self.has_waited { 3600 } else { 3 });
         let mut facts = Facts::new(Arc::new(poll.into_iter().collect()), now, 0);
         facts.add_cut(group, [].into());
@@ -163,18 +195,20 @@ impl Case {
         };
         let all_have =
             |second| replicas.iter().all(|it| is_plain(it) && it.writes == Writes::All(second));
-        let is_cache = master.writes == Writes::None;
+        let (is_volatile, is_protected) =
+            (master.writes == Writes::None, self.mode == Mode::Protected);
+        let has_members = is_protected || self.mode == Mode::Asynchronous;
         let Some(Outcome { served, is_loss_named, kept }) = outcome else {
-            let is_due = master.state == State::Silent && (self.has_waited || is_cache);
-            return (all_have(END_S) || all_have(END_S - 5) && is_due)
+            let is_due = master.state == State::Silent && (is_protected || self.is_cache());
+            return (all_have(END_S) && has_members || all_have(END_S - 5) && is_due)
                 .then_some("the group serves again");
         };
-        let is_stale = |one: &ServerCase| is_cache && one.state == State::FromSyncFile;
+        let is_stale = |one: &ServerCase| is_volatile && one.state == State::FromSyncFile;
         let owed = || self.servers.iter().filter(|one| !is_stale(one)).map(|one| one.writes);
         // A replica that has fallen out of step has confirmed nothing that others lack.
         let confirmed =
             replicas.iter().map(|one| one.writes.until_s()).filter(|it| it + 30 >= END_S);
-        let acknowledged_s = if self.write_acks > 0 { confirmed.max().unwrap_or(0) } else { END_S };
+        let acknowledged_s = if is_protected { confirmed.max().unwrap_or(0) } else { END_S };
         let existing_s = owed().map(Writes::whole_s).max().unwrap_or(0).min(acknowledged_s);
         let surviving_s = kept.iter().chain([served]).map(|it| it.whole_s()).max().unwrap_or(0);
         // Without a tick, only an offset dates data, and only for a leader that has seen the
@@ -184,16 +218,17 @@ impl Case {
         let is_datable = self.servers.iter().all(|one| one.has_tick)
             || !self.is_leader_new && replicas.iter().all(|one| one.has_tick || has_offset(one));
         let loses = served.whole_s() < acknowledged_s;
-        let could_wait = !(self.has_waited || self.is_leader_new || master.answers() || is_cache);
+        let could_wait = !(master.answers() || self.is_cache());
         let rules = [
             ("the last copy survives", surviving_s < existing_s && is_datable),
             ("a loss is named", loses && !is_loss_named),
-            ("a confirmed write is served", self.write_acks > 0 && served.whole_s() < existing_s),
-            ("a master that persists is awaited", loses && could_wait),
+            ("a confirmed write is served", is_protected && served.whole_s() < existing_s),
+            ("a master that may have more is awaited", loses && could_wait),
+            ("only a member takes over", !has_members && could_wait),
             ("deleted keys stay deleted", owed().all(|it| it.until_s() < served.until_s())),
             (
                 "an ordinary failure needs no operator",
-                all_have(END_S) && (loses || !kept.is_empty()),
+                all_have(END_S) && has_members && (loses || !kept.is_empty()),
             ),
         ];
         rules.into_iter().find(|(_, is_broken)| *is_broken).map(|(rule, _)| rule)
@@ -204,13 +239,13 @@ impl Case {
 fn enumerate(groups: &[Vec<ServerCase>], step: usize) {
     let masters = model::masters();
     let (mut broken, mut served) = (std::collections::BTreeMap::new(), 0);
-    for number in (0..groups.len() * masters.len() * 8).step_by(step) {
-        let (group, master) = (number / 8 / masters.len(), number / 8 % masters.len());
+    for number in (0..groups.len() * masters.len() * 16).step_by(step) {
+        let (group, master) = (number / 16 / masters.len(), number / 16 % masters.len());
         let case = Case {
             servers: [&masters[master..=master], &groups[group][..]].concat(),
-            write_acks: (number & 1) as u32,
-            is_leader_new: number & 2 != 0,
-            has_waited: number & 4 != 0,
+            mode: MODES[number % 4],
+            is_leader_new: number & 4 != 0,
+            has_waited: number & 8 != 0,
         };
         let outcome = case.run();
         served += usize::from(outcome.is_some());
@@ -233,5 +268,5 @@ fn no_combination_of_two_servers_breaks_a_rule() {
 fn no_combination_of_three_servers_breaks_a_rule() {
     let all = model::replicas();
     let pairs = all.iter().flat_map(|one| all.iter().map(|other| vec![*one, *other]));
-    enumerate(&pairs.collect::<Vec<_>>(), sized(151, 1));
+    enumerate(&pairs.collect::<Vec<_>>(), sized(301, 1));
 }

@@ -16,6 +16,7 @@ use crate::failover::decide::flaw::{Flaw, Flaws};
 use crate::failover::decide::lineage::{
     Age, BEHIND_MAX, compare, has_started_empty, has_sync_file, is_close_call, lead,
 };
+use crate::failover::decide::loss::ORDINARY_MAX;
 use crate::failover::memory::Master;
 use crate::server::recency::Recency;
 use crate::server::{Observation, ProcessAt};
@@ -120,7 +121,10 @@ pub(crate) fn restart(election: Election<'_>, master: &Observation, waited: Dura
         Ok(richer) => richer,
         Err(undated) => return Restart::Wait(vec![(undated.address.clone(), Flaw::Undated)], None),
     };
-    let best = election.select(&richer);
+    // The master's data may have confirmed writes that a replica has skipped.
+    let may_skip = election.group.acks == 0 || !matches!(Data::of(master), Data::Whole(_));
+    let has_skipped = |it: &Successor| it.loss.is_some_and(|loss| loss.skipped);
+    let best = election.select(&richer).filter(|(it, _)| may_skip || !has_skipped(it));
     if let (None, Some((one, _))) = (&best, richer.first()) {
         return passed_over(one, Flaw::HasMore);
     }
@@ -171,11 +175,12 @@ fn blocking(
     let (mut flaws, mut longest) = (Flaws::new(), Some(Duration::ZERO));
     for one in candidates {
         let Some(absence) = absence(one, master, candidates) else { continue };
-        let proof = proof(election, (master, winner), absence, waited);
+        let proof = proof(election, (master, winner), absence);
         // A server that loads its data will answer, and a confirmed write must never be lost.
-        let is_needed = matches!(one.data, Data::Loading) || group.acks > 0;
+        let has_confirmed = group.acks > 0 && one.is_witness();
+        let is_needed = matches!(one.data, Data::Loading) || has_confirmed;
         let is_endless =
-            may_miss_acks && absence == Absence::Awaited || proof == Proof::Durable && is_needed;
+            may_miss_acks && may_have_acks(one, absence) || proof == Proof::Durable && is_needed;
         let patience = patience(proof, absence, group.after).filter(|_| !is_endless);
         let left = patience.map(|patience| patience.saturating_sub(waited));
         if let Some(flaw) = one.whole().err().filter(|_| left != Some(Duration::ZERO)) {
@@ -189,13 +194,19 @@ fn blocking(
 /// Whether a confirmed write may exist only on servers that do not answer. Others may have
 /// confirmed it too, and lost their data since.
 fn may_miss_acks(election: Election<'_>, master: &Observation, winner: &Observation) -> bool {
-    let Election { group, candidates, last, .. } = election;
-    let is_awaited = |one: &Candidate| absence(one, master, candidates) == Some(Absence::Awaited);
+    let Election { group, candidates, .. } = election;
+    let is_awaited =
+        |one: &Candidate| absence(one, master, candidates).is_some_and(|it| may_have_acks(one, it));
     let may_have_confirmed =
-        |one: &&Candidate| is_awaited(one) || one.may_have_more(winner, last).is_some();
+        |one: &&Candidate| is_awaited(one) || one.may_have_more(winner).is_some();
     group.acks > 0
         && candidates.iter().any(is_awaited)
         && candidates.iter().filter(may_have_confirmed).count() >= group.acks as usize
+}
+
+/// Whether an absent server has confirmed writes, or has been the master whose data is lost since.
+fn may_have_acks(one: &Candidate, absence: Absence) -> bool {
+    one.is_witness() || absence == Absence::Awaited && matches!(one.past, Past::Replaced { .. })
 }
 
 fn absence(one: &Candidate, master: &Observation, candidates: &[Candidate]) -> Option<Absence> {
@@ -214,7 +225,6 @@ fn proof(
     election: Election<'_>,
     (master, winner): (&Observation, &Observation),
     absence: Absence,
-    waited: Duration,
 ) -> Proof {
     let Election { group, candidates, last, .. } = election;
     let chosen = group.replicas.iter().filter_map(|server| server.deposed.as_ref());
@@ -223,20 +233,24 @@ fn proof(
     let has_chosen = chosen.map(lacks).all(|order| order != Some(Ordering::Less));
     // After a failover, a replica with more data is kept. It would copy a master that is admitted.
     let is_replaced = !std::ptr::eq(master, winner);
-    let has_last_second = |seen: &Observation| match last.lag_of(seen) {
-        _ if is_replaced && (group.acks > 0 || waited >= group.lag_wait) => true,
-        Some(lag) => group.lag_max.is_none_or(|max| lag <= max),
+    let has_last_second = |one: &Candidate, seen: &Observation| match last.lag_of(seen) {
+        _ if is_replaced
+            && (group.acks > 0 && one.vouches_for(winner) || group.always_fails_over()) =>
+        {
+            true
+        }
+        Some(lag) => lag <= ORDINARY_MAX,
         None => is_replaced || compare(seen, master) == Some(Ordering::Equal),
     };
-    let is_witness = |one: &Candidate| {
-        let shows = |seen| has_last_second(seen) && !seen.is_linked_to(master);
+    let shows_current = |one: &Candidate| {
+        let shows = |seen| has_last_second(one, seen) && !seen.is_linked_to(master);
         one.has_kept_up() && one.eligible(last).is_ok_and(shows)
     };
     let has_data = matches!(Data::of(winner), Data::Whole(_));
     let was_restarted = group.master.restarted || !master.is_run(&group.master.run_id);
     let is_durable = has_data && winner.has_aof() || !was_restarted;
     match last.age_of(winner) {
-        _ if candidates.iter().any(is_witness) => Proof::Current,
+        _ if candidates.iter().any(shows_current) => Proof::Current,
         Age::Current if has_chosen => Proof::Current,
         Age::Second | Age::Recent if absence == Absence::Outdated => Proof::Recent,
         Age::Current | Age::Second | Age::Unknown | Age::Undated if is_durable && has_chosen => {

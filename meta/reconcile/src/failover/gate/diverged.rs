@@ -6,7 +6,7 @@ use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 
 use crate::failover::decide::lineage::{explains_lost_tick, lead, may_evict};
-use crate::failover::decide::loss::exceeds_limit;
+use crate::failover::decide::loss::{ORDINARY_MAX, is_large};
 use crate::failover::group::Group;
 use crate::server::Observation;
 use crate::server::recency::Recency;
@@ -17,7 +17,7 @@ const SAVE_INTERVAL_MAX_S: u64 = 3600;
 /// Data that only a replaced master has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extra {
-    /// More writes than `failover_max_lag` allows to lose; with their time, if that is known.
+    /// More writes than a failover may lose; with their time, if that is known.
     Unreplicated(Option<Duration>),
     /// Writes beyond the common history, in bytes.
     Writes(i128),
@@ -49,7 +49,6 @@ pub(super) fn unreplicated(
     master: &Observation,
     deposed: &pb::Deposed,
 ) -> Option<Extra> {
-    let max = group.lag_max?;
     // With `write_acks`, no client was told of writes that the successor lacks.
     let loss = deposed.loss.or((group.acks == 0).then(pb::Loss::default))?;
     if seen.keys_of_clients() == 0 || seen.order() > deposed.epoch {
@@ -68,9 +67,9 @@ pub(super) fn unreplicated(
     // say nothing about the writes that a running master has taken since its last one.
     if bytes.map_or(ticks == Some(0) && !seen.is_admitted, |bytes| bytes <= 0) {
         None
-    } else if by_ticks > Some(max) {
+    } else if by_ticks > Some(ORDINARY_MAX) {
         Some(Extra::Unreplicated(by_ticks))
-    } else if exceeds_limit(group, &loss) && (!deposed.spare || ticks != Some(0)) {
+    } else if is_large(&loss) && (!deposed.spare || ticks != Some(0)) {
         Some(Extra::Unreplicated(loss.lag_ms.map(Duration::from_millis)))
     } else {
         // Offsets show that it has more, and nothing shows that this is little.
@@ -189,13 +188,13 @@ mod tests {
 
     #[test]
     fn a_running_master_with_equal_ticks_is_kept_unless_offsets_show_no_writes() {
-        let group = Group { lag_max: Some(Duration::from_millis(200)), ..Group::default() };
+        let group = Group::default();
         for (former_id, offset, lag_ms, in_use, is_kept) in [
             ("old", 500, 0, true, false),
             ("old", 620, 0, true, true),
             ("donor", 620, 0, true, true),
-            ("donor", 620, 500, false, true),
-            ("donor", 620, 100, false, false),
+            ("donor", 620, 1500, false, true),
+            ("donor", 620, 900, false, false),
         ] {
             let loss = Some(pb::Loss { lag_ms: Some(lag_ms), in_use, skipped: false });
             let deposed = pb::Deposed { tick: 50, loss, ..pb::Deposed::default() };
@@ -212,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_server_with_a_higher_offset_is_kept_if_neither_ticks_nor_a_lag_limit_the_loss() {
-        let group = Group { lag_max: Some(Duration::from_secs(1)), ..Group::default() };
+        let group = Group::default();
         let successor = seen(
             0,
             "master_replid:new master_repl_offset:900 master_replid2:old second_repl_offset:501",

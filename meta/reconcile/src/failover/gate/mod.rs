@@ -14,8 +14,8 @@
 //! | delete the old copies of moved keys | these copies | `Evidence`, in `moves/evidence.rs` |
 //!
 //! The first row keeps an invariant on which the others rely: **an admitted master has the data of
-//! every replica of its group**, except for `failover_max_lag`. A server with more is *kept*: it
-//! is no replica until an operator syncs it.
+//! every replica of its group**, except for the loss of a failover. A server with more is *kept*:
+//! it is no replica until an operator syncs it.
 
 mod admission;
 mod diverged;

@@ -5,21 +5,12 @@ use std::collections::BTreeMap;
 
 use codis_proto::meta::v1 as pb;
 
-use super::steps::ServerProgress;
+use crate::failover::decide::lineage::may_evict;
 use crate::failover::group::Group;
 use crate::server::{Observation, Polled};
 
-/// A smaller lag may only be the time between two answers of a poll.
-const LAG_TICKS_MIN: u64 = 3;
-
 /// What the state lacks of a poll.
-pub(super) fn news(
-    groups: &[Group],
-    poll: &BTreeMap<String, Polled>,
-    steps: &[ServerProgress],
-) -> pb::ServersSeen {
-    let steps: BTreeMap<&String, &ServerProgress> =
-        steps.iter().map(|step| (&step.address, step)).collect();
+pub(super) fn news(groups: &[Group], poll: &BTreeMap<String, Polled>) -> pb::ServersSeen {
     let mut news = pb::ServersSeen::default();
     for group in groups {
         let answer = |it: &pb::Server| poll.get(&it.address)?.answer();
@@ -27,11 +18,10 @@ pub(super) fn news(
             let errors = answer(server).and_then(|seen| errors(server, seen));
             news.errors.extend(errors.map(|errors| (server.address.clone(), errors)));
         }
+        let is_cache = answer(&group.master).and_then(|master| is_cache(group, master, poll));
+        let is_news = |it: &bool| group.stores_in_sync && *it != group.is_stored_as_cache;
+        news.caches.extend(is_cache.filter(is_news).map(|it| (group.id, it)));
         for server in &group.replicas {
-            let both = steps.get(&server.address).zip(steps.get(&group.master.address));
-            let tick = both.and_then(|(replica, master)| awaited_tick(replica, master));
-            let tick = tick.filter(|tick| *tick != server.awaited_tick);
-            news.awaited_ticks.extend(tick.map(|tick| (server.address.clone(), tick)));
             let position = answer(server).and_then(|seen| unsaved(group.id, server, seen));
             news.unsaved.extend(position.map(|position| (server.address.clone(), position)));
         }
@@ -39,11 +29,10 @@ pub(super) fn news(
     news
 }
 
-/// See `Server.awaited_tick`. `None` while the master does not serve.
-fn awaited_tick(replica: &ServerProgress, master: &ServerProgress) -> Option<u64> {
-    let reached = master.tick.filter(|tick| *tick > 0)?;
-    let lags = replica.tick.map_or(replica.links == 0, |tick| tick + LAG_TICKS_MIN <= reached);
-    Some(if lags && replica.in_step { reached } else { 0 })
+/// See `Group.is_cache`. `None` for a restarted master, which may have lost its settings.
+fn is_cache(group: &Group, master: &Observation, poll: &BTreeMap<String, Polled>) -> Option<bool> {
+    let evicts = master.eviction().is_some() && may_evict(master);
+    master.is_admitted.then(|| evicts && !group.may_persist(poll))
 }
 
 /// The new count of commands that a server could not run. Once a replica is known to be incomplete,

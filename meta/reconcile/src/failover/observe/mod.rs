@@ -88,9 +88,9 @@ pub(crate) async fn check_health<M, S: Masters>(
         let may_have_served = !has_all || votes.unheard.is_some_and(|unheard| unheard < silent);
         master.outage = Outage { has_sign: false, was_silent: true, may_have_served };
     }
-    let (run_id, tick, offset) = match check {
-        Some(HealthCheck::Answers { run_id, tick, offset }) => {
-            (run_id, tick.filter(|tick| *tick > 0), offset)
+    let (run_id, tick, offset, replicas) = match check {
+        Some(HealthCheck::Answers { run_id, tick, offset, replicas }) => {
+            (run_id, tick.filter(|tick| *tick > 0), offset, replicas)
         }
         Some(HealthCheck::Loads) => {
             (master.answered, master.unanswered) = (Instant::now(), None);
@@ -105,8 +105,9 @@ pub(crate) async fn check_health<M, S: Masters>(
         Some(HealthCheck::Silent) | None => return Health::Silent,
     };
     (master.answered, master.unanswered) = (Instant::now(), None);
-    if let Some(offset) = offset.filter(|_| run_id == master.run_id) {
-        master.last.pass(master.answered, &offset);
+    if run_id == master.run_id {
+        offset.iter().for_each(|offset| master.last.pass(master.answered, offset));
+        master.paces.note(group, master.answered, (offset.map_or(0, |it| it.bytes), replicas));
     }
     if run_id != master.run_id || run_id.is_empty() || is_due && tick.is_none() {
         master.changed.get_or_insert(master.answered);

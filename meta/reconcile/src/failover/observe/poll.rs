@@ -210,7 +210,7 @@ async fn round<M: Member, S: Masters>(
     if polls.values().all(is_well) && steps.iter().all(ServerProgress::is_settled) {
         rounds.calm = polls.len();
     }
-    let news = contents::news(&groups, &polls, &steps);
+    let news = contents::news(&groups, &polls);
     let zones = processes::zones(&groups, &polls);
     // The servers of a standby have no ticks, and none follows another.
     let of_data = match is_standby {

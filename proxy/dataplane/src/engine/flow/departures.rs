@@ -154,6 +154,10 @@ impl Engine {
                 self.core.sessions[session].stall = Stall::None;
                 self.core.reject(session, id, OVERLOADED)
             }
+            Stall::Held | Stall::Parked => {
+                self.core.claim_at_all_proxies(session);
+                Flow::Wait
+            }
             _ => Flow::Wait,
         }
     }

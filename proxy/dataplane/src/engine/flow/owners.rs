@@ -6,7 +6,7 @@ use crate::engine::Engine;
 use crate::engine::commands::survey;
 use crate::engine::core::servers::lookout;
 use crate::engine::core::{InFlight, Kind, Role};
-use crate::engine::features::blocking;
+use crate::engine::features::{blocking, fanout};
 use crate::ids::BackendId;
 
 impl Engine {
@@ -94,7 +94,10 @@ impl Engine {
                 self.notice_part(backend, entry);
                 self.fans.on_fan_part(&mut self.core, fan, part, reply);
             }
-            Kind::Acks { line, part } => self.fans.on_acks(&mut self.core, line, part, reply),
+            Kind::Acks { line, part } => {
+                self.fans.on_acks(&mut self.core, backend, (line, part), reply)
+            }
+            Kind::Probe => fanout::on_probe(&mut self.core, backend, reply),
         }
     }
 
@@ -182,7 +185,10 @@ impl Engine {
                 self.blocking.on_wait_lost(&mut self.core, backend, session, entry.command, error);
             }
             Kind::Fan { fan, part, .. } => self.fans.on_fan_part(&mut self.core, fan, part, error),
-            Kind::Acks { line, part } => self.fans.on_acks(&mut self.core, line, part, error),
+            Kind::Acks { line, part } => {
+                self.fans.on_acks(&mut self.core, backend, (line, part), error)
+            }
+            Kind::Probe => {}
             Kind::Learn { place } => {
                 // The client's command has not run.
                 let text = format!("-{}\r\n", self.core.down_text(backend));

@@ -98,9 +98,9 @@ impl Engine {
         // The common case: a whole reply to a client's request that is not an error.
         if source.state == State::Ready
             && source.is_between_pieces()
-            && source.write_acks.replicas == 0
             && bytes[0] != b'-'
             && let Some(&entry) = source.in_flight.front()
+            && (source.write_acks.replicas == 0 || !command::may_write(entry.command))
             && let Kind::Reply { session, sequence } = entry.kind
         {
             #[cfg(feature = "fault-injection")]
@@ -245,6 +245,7 @@ impl Engine {
             | Kind::Unblock { .. }
             | Kind::Topic { .. }
             | Kind::Flush { .. }
+            | Kind::Probe
             | Kind::Acks { .. } => return on_own_piece(&mut self.core, backend, piece),
             Kind::Reply { session, .. }
             | Kind::Walk { session, .. }

@@ -153,6 +153,7 @@ impl Engine {
                 | Kind::Unblock { .. }
                 | Kind::Topic { .. }
                 | Kind::Flush { .. }
+                | Kind::Probe
                 | Kind::Acks { .. } => {}
                 Kind::Fan { fan, .. } => {
                     let fan = fan as usize;
@@ -295,6 +296,7 @@ impl Engine {
                         | Kind::Topic { .. }
                         | Kind::Flush { .. }
                         | Kind::Fan { .. }
+                        | Kind::Probe
                         | Kind::Acks { .. }
                 )
         };

@@ -142,6 +142,40 @@ fn a_retry_on_another_shard_waits_for_a_write_that_its_server_has_not_answered()
 }
 
 #[test]
+fn a_retry_at_another_proxy_waits_for_a_write_that_a_barrier_has_held() {
+    let held = |rig: &Rig| {
+        let all = rig.engine.core.claims.shared.held();
+        Vec::from_iter(all.borrow().values().flatten().copied())
+    };
+    for (reason, begin, end) in &WAITS[1..3] {
+        for (old, new, waits) in PAIRS {
+            let (mut first, mut second) = (patient(), patient());
+            begin(&mut first);
+            first.leaves_after(&Vec::from_iter(old.lines()));
+            let _claims = second.engine.core.claims.shared.publish_of_proxies(&held(&first));
+            second.has_users(&[shop()]);
+            second.to(1);
+            assert_eq!(second.is_ordered(new), waits, "{reason}: {old}, {new}");
+            second.next_client();
+            second.runs(&["AUTH shop any", new]);
+            assert_ne!(second.engine.core.sessions[second.session].stall, Stall::Order);
+        }
+        let (mut first, mut second) = (patient(), patient());
+        begin(&mut first);
+        first.leaves_after(&["SET k old"]);
+        let claims = second.engine.core.claims.shared.publish_of_proxies(&held(&first));
+        second.to(1);
+        second.runs(&["SET k new"]);
+        end(&mut first);
+        first.turn();
+        assert_eq!((held(&first).len(), second.sets(3).len()), (1, 0), "it is unanswered");
+        assert_eq!((first.sets(3), held(&first)), (vec!["k old".to_owned()], Vec::new()));
+        drop(claims);
+        assert_eq!(second.sets(3), ["k new"], "{reason}");
+    }
+}
+
+#[test]
 fn a_write_keeps_its_place_behind_a_login_that_waits() {
     for login in ["AUTH shop any", "HELLO 2 AUTH shop any"] {
         let mut rig = patient();

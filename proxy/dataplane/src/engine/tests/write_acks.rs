@@ -335,22 +335,123 @@ fn writes_after_write_acks_was_raised_need_as_many_replicas() {
     assert_eq!(rig.replies(), "+OK\r\n".repeat(3));
 }
 
+#[test]
+fn held_writes_go_on_at_once_when_the_topology_needs_no_replica_for_them() {
+    let mut rig = rig();
+    let shared = rig.backend("a:1", 0);
+    // Both connections to ask on are busy when the third write is answered.
+    (0..3).for_each(|_| rig.writes(shared));
+    assert_eq!(rig.replies(), "");
+    rig.acknowledge(3, 0);
+    assert_eq!(rig.replies(), "+OK\r\n".repeat(3));
+    for waiter in rig.waiters() {
+        rig.says(waiter, ":1\r\n:0\r\n");
+    }
+    rig.writes(shared);
+    assert_eq!(rig.replies(), "+OK\r\n");
+}
+
+#[test]
+fn a_held_write_fails_if_its_master_was_replaced_in_topologies_that_the_proxy_has_missed() {
+    let mut rig = rig();
+    let shared = rig.backend("a:1", 0);
+    rig.writes(shared);
+    let mut topology = (*one_group(9, "a:1", &[])).clone();
+    topology.groups[0].tenure.failover_epoch = Some(5);
+    rig.epoch = 9;
+    rig.engine.on_topology(&Arc::new(topology));
+    rig.turn();
+    let reply = rig.replies();
+    assert!(reply.starts_with('-') && reply.contains("replaced or restarted"), "{reply}");
+}
+
+const ROLE: &str = "*1 $4 ROLE ";
+
+impl Rig {
+    /// Makes this replica the only one that counts, from the next epoch on.
+    fn counts(&mut self, name: &str) {
+        self.epoch += 1;
+        let mut topology = (*one_group(self.epoch, "a:1", &[])).clone();
+        topology.groups[0].write_acks = WriteAcks { replicas: 1, timeout_us: 1_000_000 };
+        let own =
+            codis_proto::meta::v1::OwnReplicas { names: vec![name.into()], ..Default::default() };
+        topology.groups[0].own_replicas = Some(own.into());
+        self.engine.on_topology(&Arc::new(topology));
+        self.turn();
+    }
+
+    /// Sends a write, and returns the connection on which its confirmation has begun with it.
+    fn writes_early(&mut self) -> BackendId {
+        self.asks(SET);
+        let (shared, waiter) = (self.backend("a:1", 0), self.waiter());
+        assert_eq!(self.words(shared), format!("{SET}{ROLE}"));
+        assert_eq!(self.words(waiter), format!("{ROLE}{ASKED}{ROLE}"));
+        waiter
+    }
+}
+
+/// The reply to ROLE of a master at this offset.
+fn at(offset: u64) -> String {
+    format!("*3\r\n{}:{offset}\r\n*0\r\n", bulk("master"))
+}
+
 /// A master whose only own replica is b:1, with a write that waits on the returned connection.
 fn with_own_replica() -> (Rig, BackendId) {
     let mut rig = rig();
-    let mut topology = (*one_group(3, "a:1", &[])).clone();
-    topology.groups[0].write_acks = WriteAcks { replicas: 1, timeout_us: 1_000_000 };
-    let own =
-        codis_proto::meta::v1::OwnReplicas { names: vec!["b:1".into()], ..Default::default() };
-    topology.groups[0].own_replicas = Some(own.into());
-    rig.epoch = 3;
-    rig.engine.on_topology(&Arc::new(topology));
+    rig.counts("b:1");
+    let (waiter, shared) = (rig.writes_early(), rig.backend("a:1", 0));
+    rig.says(shared, &format!("+OK\r\n{}", at(7)));
+    rig.says(waiter, &at(7));
     rig.turn();
-    let shared = rig.backend("a:1", 0);
-    rig.writes(shared);
-    let waiter = rig.waiter();
-    assert_eq!(rig.words(waiter), format!("{ASKED}*1 $4 ROLE "));
     (rig, waiter)
+}
+
+#[test]
+fn one_round_trip_confirms_a_write_only_if_it_has_run_before_the_marker() {
+    for (written, is_confirmed) in [(6, true), (7, true), (8, false)] {
+        for is_reply_first in [true, false] {
+            let mut rig = rig();
+            rig.counts("b:1");
+            let (waiter, shared) = (rig.writes_early(), rig.backend("a:1", 0));
+            let mut replies = [
+                (waiter, format!("{}:5\r\n:1\r\n{}", at(7), role("9", "3"))),
+                (shared, format!("+OK\r\n{}", at(written))),
+            ];
+            replies.rotate_left(is_reply_first.into());
+            for (backend, reply) in replies {
+                assert_eq!(rig.replies(), "");
+                rig.says(backend, &reply);
+                rig.turn();
+            }
+            let expected = match is_confirmed {
+                true => ("+OK\r\n".to_owned(), String::new()),
+                false => (String::new(), format!("{ASKED}{ROLE}")),
+            };
+            assert_eq!((rig.replies(), rig.words(waiter)), expected, "{written} {is_reply_first}");
+            assert_eq!(rig.waiters().len(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_replica_that_has_left_the_set_confirms_no_write_that_was_still_in_flight() {
+    let mut rig = rig();
+    rig.counts("b:1");
+    let (waiter, shared) = (rig.writes_early(), rig.backend("a:1", 0));
+    rig.counts("x:1");
+    rig.says(shared, &format!("+OK\r\n{}", at(7)));
+    rig.says(waiter, &format!("{}:5\r\n:1\r\n{}", at(7), role("9", "3")));
+    rig.turn();
+    assert_eq!((rig.replies(), rig.words(waiter)), (String::new(), format!("{ASKED}{ROLE}")));
+}
+
+#[test]
+fn a_read_gets_no_probe_and_begins_no_round() {
+    let mut rig = rig();
+    rig.counts("b:1");
+    rig.asks(GET);
+    let shared = rig.backend("a:1", 0);
+    assert_eq!((rig.words(shared), rig.waiters()), (GET.to_owned(), Vec::new()));
 }
 
 /// The reply to ROLE, with the offsets of the own replica and an outside one.
@@ -365,15 +466,18 @@ fn a_replica_outside_the_group_confirms_no_write() {
     rig.says(waiter, &format!(":5\r\n:1\r\n{}", role("3", "9")));
     rig.turn();
     assert_eq!(rig.replies(), "");
-    assert_eq!(rig.words(waiter), "*3 $4 WAIT $1 2 $2 50 *1 $4 ROLE ");
-    rig.says(waiter, &format!(":2\r\n{}", role("9", "9")));
+    assert_eq!(
+        rig.words(waiter),
+        "*2 $4 INCR $14 __codis_acks__ *3 $4 WAIT $1 2 $2 50 *1 $4 ROLE "
+    );
+    rig.says(waiter, &format!(":6\r\n:2\r\n{}", role("9", "9")));
     rig.turn();
     assert_eq!(rig.replies(), "+OK\r\n");
 
-    let shared = rig.backend("a:1", 0);
-    rig.writes(shared);
-    assert_eq!(rig.words(waiter), format!("{ASKED}*1 $4 ROLE "), "it may hang by now");
-    rig.says(waiter, &format!(":6\r\n:1\r\n{}", role("12", "9")));
+    // The outside one may hang by now, so the next write asks for one replica again.
+    let (waiter, shared) = (rig.writes_early(), rig.backend("a:1", 0));
+    rig.says(shared, &format!("+OK\r\n{}", at(10)));
+    rig.says(waiter, &format!("{}:7\r\n:1\r\n{}", at(10), role("12", "9")));
     rig.turn();
     assert_eq!(rig.replies(), "+OK\r\n");
 }
@@ -383,10 +487,10 @@ fn a_master_without_role_lists_its_replicas_in_info() {
     let (mut rig, waiter) = with_own_replica();
     rig.says(waiter, ":5\r\n:1\r\n-ERR unknown command 'ROLE'\r\n");
     rig.turn();
-    assert_eq!(rig.words(waiter), "*3 $4 WAIT $1 1 $3 400 *2 $4 INFO $11 replication ");
+    assert_eq!(rig.words(waiter), format!("{ASKED}*2 $4 INFO $11 replication "));
     rig.engine.set_now(1_000_001);
     let info = bulk("role:master\r\nslave0:ip=x,port=1,state=online,offset=9,lag=0\r\n");
-    rig.says(waiter, &format!(":1\r\n{info}"));
+    rig.says(waiter, &format!(":6\r\n:1\r\n{info}"));
     rig.turn();
     let reply = rig.replies();
     assert!(reply.starts_with("-NOREPLICAS") && reply.contains("0 of 1 confirmed"), "{reply}");

@@ -257,10 +257,17 @@ impl Fleet {
 
 /// The machines, and the zones, that have a whole group.
 fn fatal(layout: &[Vec<&Server>]) -> [Vec<String>; 2] {
+    with_master(layout, usize::MAX)
+}
+
+/// Those that have a master, and this many servers of its group, or all.
+fn with_master(layout: &[Vec<&Server>], count: usize) -> [Vec<String>; 2] {
     let places: [fn(&Server) -> &str; 2] = [|it| machine(&it.address), |it| &it.zone];
     places.map(|place| {
-        let is_whole = |group: &&Vec<&Server>| group.iter().all(|it| place(it) == place(group[0]));
-        let places = layout.iter().filter(is_whole).map(|group| place(group[0]).to_owned());
+        let has_enough = |group: &&Vec<&Server>| {
+            group.iter().filter(|it| place(it) == place(group[0])).count() >= count.min(group.len())
+        };
+        let places = layout.iter().filter(has_enough).map(|group| place(group[0]).to_owned());
         places.filter(|it| !it.is_empty()).collect()
     })
 }
@@ -279,7 +286,8 @@ fn no_plan_overfills_a_server_or_survives_less_without_saying_so() {
         });
         fleet.slot_bytes = room.min().unwrap_or(0) * fleet.rng.u64(10..90) / 100;
         for _ in 0..3 {
-            let before = fatal(&fleet.layout()).concat();
+            // One replica may be the only one with a confirmed write.
+            let before = with_master(&fleet.layout(), 2).concat();
             let (servers, unlisted) = (fleet.servers.clone(), fleet.unlisted.clone());
             if fleet.rng.bool() {
                 let gone = machine(&servers[fleet.rng.usize(..servers.len())].address);
@@ -307,7 +315,8 @@ fn no_plan_overfills_a_server_or_survives_less_without_saying_so() {
                 layout.len() == groups && layout.iter().all(|it| it.len() == fleet.size),
                 "seed {seed}"
             );
-            let is_worse = fatal(&layout).concat().iter().any(|place| !before.contains(place));
+            let is_worse =
+                with_master(&layout, 2).concat().iter().any(|place| !before.contains(place));
             assert_eq!(is_worse, codes(&notes).contains(&"PlanSurvivesLess"), "seed {seed}");
             for (servers, id) in layout.iter().zip(fleet.data.groups.keys()) {
                 let bytes = fleet.bytes_of(&fleet.data, *id);

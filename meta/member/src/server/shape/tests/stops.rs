@@ -31,6 +31,7 @@ fn product(words: &str, write_acks: u32) -> Product {
         let in_step = word.contains('i');
         group.servers.push(pb::Server { address, in_step, deposed, ..Default::default() });
     }
+    group.in_sync = Some(codis_state::in_sync::of_replicas_in_step(&product.data, &group));
     product.data.groups.insert(1, group);
     product.data.maintenances.insert("machine".to_owned(), maintenance);
     product

@@ -110,6 +110,7 @@ pub(crate) struct Backend {
     pub(crate) write_acks: WriteAcks,
     /// Writes that replicas have yet to confirm, oldest first. All are older than those in flight.
     pub(crate) unconfirmed: VecDeque<Unconfirmed>,
+    pub(crate) probes: Probes,
     /// The requests to send. They are sent in state `Ready` only.
     pub(crate) output: Output,
     pub(super) kept: Kept,
@@ -172,6 +173,17 @@ pub(crate) struct Handshake {
     pub(crate) login: Option<PendingLogin>,
     /// The tracking commands to send at each handshake; may be empty.
     pub(crate) tracking: Vec<u8>,
+}
+
+/// The requests for the master's offset that follow writes, so that their confirmation can begin at
+/// once.
+#[derive(Debug, Default)]
+pub(crate) struct Probes {
+    /// A write was added to the output in this turn.
+    pub(crate) is_due: bool,
+    pub(crate) in_flight: u32,
+    /// Replicas have confirmed the writes up to this offset while some were in flight.
+    pub(crate) confirmed: Option<u64>,
 }
 
 /// The use of a connection by one session.
@@ -304,6 +316,7 @@ impl Backend {
             in_flight: VecDeque::new(),
             write_acks: WriteAcks::default(),
             unconfirmed: VecDeque::new(),
+            probes: Probes::default(),
             output: Output::default(),
             kept: Kept::default(),
             written: 0,
@@ -475,7 +488,7 @@ impl Backend {
         self.kept.clear(pool, self.written);
         self.handshake.greeting = Vec::new();
         self.handshake.greeting_out = false;
-        self.reply = Reading::default();
+        (self.reply, self.probes) = Default::default();
         (self.multi.queues, self.multi.in_multi, self.multi.promised) = (false, false, false);
         if let Some(loaded) = &mut self.loaded {
             loaded.clear();

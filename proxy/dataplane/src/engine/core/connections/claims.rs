@@ -11,16 +11,18 @@
 //!
 //! Sessions of other shards wait for the replies to claimed and sent writes, unless their own
 //! clients have left. Otherwise clients that write one key and close would queue up, a round trip
-//! each. If the keys of a sent write are unknown, they wait for its group.
+//! each. If the keys of a sent write are unknown, they wait for its group. Sessions of other proxies
+//! wait in the same way, but only for writes that a barrier has held.
 //!
 //! A session waits only for earlier claims, so no wait is circular or endless.
 
-use super::shared_claims::{ClaimedWrite, Publication, SharedClaims};
+use super::shared_claims::{ClaimedWrite, Hold, Publication, SharedClaims};
 use crate::command::{self, CommandId, ids};
 use crate::engine::core::servers::scripts::{Scripts, with_request};
 use crate::engine::core::{Backend, Core, Flags, Flow, InFlight, Session, Stall, runs_script};
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
+use codis_conventions::held_writes::ANY_KEY;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -36,6 +38,8 @@ pub(crate) enum Claim {
     AnyKey(u32),
     /// Comes with all other claims in a group. Writes of unknown keys wait for it.
     SomeKey(u32),
+    /// One that a proxy has [reported](codis_conventions::held_writes).
+    OfProxy(u64),
     Everything,
     /// The connection of a write in flight. These come last in the order.
     Connection(BackendId),
@@ -50,6 +54,15 @@ impl Claim {
 
     /// That of a write that has not been sent, and whose keys are unknown.
     pub(crate) const UNKNOWN: Self = Self::AnyKey(Self::ANY_GROUP);
+
+    /// The checksum by which other proxies know the keys of a write that has not been sent.
+    pub(super) fn checksum(&self) -> Option<u32> {
+        match *self {
+            Self::Key(checksum) => Some(checksum),
+            Self::UNKNOWN | Self::Everything => Some(ANY_KEY),
+            _ => None,
+        }
+    }
 
     /// Adds those of a request. `id` is `None` for a command that the table lacks.
     pub(crate) fn add(
@@ -107,6 +120,8 @@ struct Holder {
     followers: Vec<SessionId>,
     progress: Option<(u32, usize)>,
     publication: Option<Publication>,
+    /// Set once it has waited at a barrier.
+    hold: Option<Hold>,
 }
 
 impl Holder {
@@ -278,6 +293,16 @@ impl Core {
         count
     }
 
+    /// Shows the claims of a session that waits at a barrier to the other proxies.
+    pub(crate) fn claim_at_all_proxies(&mut self, session: SessionId) {
+        let Claims { holders, shared, .. } = &mut self.claims;
+        let Some(holder) = holders.get_mut(&session).filter(|it| it.hold.is_none()) else { return };
+        let target = &self.sessions[session];
+        let own = target.flags.contains(Flags::AUTHENTICATED).then_some(&target.user);
+        let users = own.into_iter().chain(&holder.logins).map(|it| self.users.get(*it).name());
+        holder.hold = Some(shared.hold(holder.number, &Vec::from_iter(users), &holder.claims));
+    }
+
     /// Makes the later writes of all users on all shards wait, until the result is dropped.
     pub(crate) fn claim_everything(&mut self) -> Publication {
         self.claims.has_any = true;
@@ -337,8 +362,12 @@ impl Core {
             None if shared.is_empty() => return None,
             None => {
                 let write = shared.ahead_of_all(number).or_else(|| {
-                    let is_open = !target.flags.contains(Flags::EOF);
-                    is_open.then(|| shared.ahead_of((self.shard, target.user), number, own))?
+                    if target.flags.contains(Flags::EOF) {
+                        return None;
+                    }
+                    let at_shard = shared.ahead_of((self.shard, target.user), number, own);
+                    at_shard
+                        .or_else(|| shared.ahead_at_proxy(self.users.get(target.user).name(), own))
                 })?;
                 self.claims.awaited.insert(session, write);
             }
@@ -379,9 +408,9 @@ impl Core {
         let progress = (target.head, holder.bytes_left);
         if is_done {
             let (number, publication) = (holder.number, holder.publication.take());
-            let logins = std::mem::take(&mut holder.logins);
+            let (logins, hold) = (std::mem::take(&mut holder.logins), holder.hold.take());
             self.remove_holder(session);
-            let rest = Holder { number, logins, publication, ..Holder::default() };
+            let rest = Holder { number, logins, publication, hold, ..Holder::default() };
             self.add_holder(session, rest, Vec::new());
         } else if holder.progress.replace(progress) != Some(progress) {
             let followers = std::mem::take(&mut holder.followers);

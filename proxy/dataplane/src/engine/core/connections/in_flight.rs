@@ -63,6 +63,8 @@ pub(crate) enum Kind {
     /// One of the replies of a round, reporting to a line of waiting requests what replicas have
     /// acknowledged.
     Acks { line: u32, part: u32 },
+    /// It has the master's offset after the writes before it.
+    Probe,
 }
 
 impl Kind {
@@ -172,6 +174,8 @@ pub(crate) struct Unconfirmed {
     pub(crate) reply: Box<[u8]>,
     /// The first round of questions that covers it; see [`crate::engine::features::fanout`].
     pub(crate) round: u64,
+    /// The master's offset after it, once a probe has shown that.
+    pub(crate) offset: Option<u64>,
 }
 
 /// The engine's clock as stored for requests in flight: microseconds, wrapping after 71 minutes.

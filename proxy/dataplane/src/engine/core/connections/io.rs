@@ -79,6 +79,27 @@ impl Core {
         None
     }
 
+    /// Adds the connections that have got writes in this turn which replicas must confirm.
+    #[inline]
+    pub(crate) fn find_new_writes(&mut self, found: &mut Vec<BackendId>) {
+        for backend in &self.dirty_backends {
+            if let Some(target) = self.backends.get_mut(*backend)
+                && std::mem::take(&mut target.probes.is_due)
+                && target.write_acks.replicas > 0
+                && !found.contains(backend)
+            {
+                found.push(*backend);
+            }
+        }
+    }
+
+    /// Sends the output of a connection after that of the others in this turn.
+    pub(crate) fn send_last(&mut self, backend: BackendId) {
+        if let Some(place) = self.dirty_backends.iter().rposition(|it| *it == backend) {
+            self.dirty_backends[..=place].rotate_right(1);
+        }
+    }
+
     #[inline]
     pub(crate) fn on_backend_sent(&mut self, backend: BackendId, bytes: usize) {
         let Some(target) = self.backends.get_mut(backend) else {

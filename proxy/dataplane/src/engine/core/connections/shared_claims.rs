@@ -1,13 +1,18 @@
 //! The [claims](super::claims) of a proxy's shards on writes that were unanswered when their
 //! clients left, because a retry may reach another shard.
 //!
+//! A retry may also reach another proxy, and a barrier releases the requests of all proxies at once.
+//! So the claims of writes that wait there are [exchanged](held_writes) through the leader.
+//!
 //! The table is usually empty. A shard then reads one counter per turn, and takes no lock.
 
 use super::claims::Claim;
+use codis_conventions::held_writes::{self, ANY_KEY};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use tokio::sync::watch;
 
 /// The user of a session that has not logged in.
 const NO_USER: u32 = u32::MAX;
@@ -46,6 +51,8 @@ pub struct SharedClaims {
     writes: RwLock<BTreeMap<(Claim, u64), ClaimedWrite>>,
     sessions: AtomicUsize,
     next_place: AtomicU64,
+    /// The claims for other proxies, by the number of their session's place.
+    held: watch::Sender<BTreeMap<u64, Vec<u64>>>,
 }
 
 impl SharedClaims {
@@ -88,7 +95,47 @@ impl SharedClaims {
         self.publish((ALL_SHARDS, &[]), self.take_place(), &[(Claim::Everything, 0)])
     }
 
-    /// Such a claim before `place`.
+    /// The claims of the sessions that wait at a barrier, in the form for other proxies.
+    #[must_use]
+    pub fn held(&self) -> watch::Receiver<BTreeMap<u64, Vec<u64>>> {
+        self.held.subscribe()
+    }
+
+    /// Shows the claims of the session at `place` to other proxies. They hold for these users.
+    pub(super) fn hold(self: &Arc<Self>, place: u64, users: &[&str], claims: &[Claim]) -> Hold {
+        let of_user = |user: &&str| {
+            let user = crc32fast::hash(user.as_bytes());
+            claims.iter().filter_map(move |it| Some(held_writes::claim(user, it.checksum()?)))
+        };
+        let claims = held_writes::bounded(users.iter().flat_map(of_user));
+        self.held.send_modify(|held| _ = held.insert(place, claims));
+        Hold { table: Arc::clone(self), place }
+    }
+
+    /// Shows the claims that proxies have reported to all shards.
+    #[must_use]
+    pub fn publish_of_proxies(self: &Arc<Self>, claims: &[u64]) -> Publication {
+        let claims = Vec::from_iter(claims.iter().map(|claim| (Claim::OfProxy(*claim), 0)));
+        self.publish((ALL_SHARDS, &[]), self.take_place(), &claims)
+    }
+
+    /// Such a claim that concerns a user's write with the claims `own`.
+    pub(super) fn ahead_at_proxy(&self, user: &str, own: &[Claim]) -> Option<ClaimedWrite> {
+        let (writes, user) = (self.writes.read(), crc32fast::hash(user.as_bytes()));
+        let among = |first: u32, last: u32| {
+            let claim = |key| Claim::OfProxy(held_writes::claim(user, key));
+            let mut found = writes.range((claim(first), 0)..(claim(last), u64::MAX));
+            found.find(|(_, write)| !write.has_ended()).map(|(_, write)| write.clone())
+        };
+        own.iter().find_map(|claim| match *claim {
+            Claim::Key(key) => among(key, key),
+            Claim::AnyKey(_) => among(ANY_KEY, ANY_KEY),
+            Claim::SomeKey(_) | Claim::Everything => among(0, ANY_KEY),
+            Claim::OfProxy(_) | Claim::Connection(_) => None,
+        })
+    }
+
+    /// A claim of everything, for all shards and users, before `place`.
     pub(super) fn ahead_of_all(&self, place: u64) -> Option<ClaimedWrite> {
         let writes = self.writes.read();
         let mut earlier = writes.range((Claim::Everything, 0)..(Claim::Everything, place));
@@ -120,9 +167,22 @@ impl SharedClaims {
     }
 }
 
+/// A session's claims for other proxies. They end with this value.
+#[derive(Debug)]
+pub(super) struct Hold {
+    table: Arc<SharedClaims>,
+    place: u64,
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.table.held.send_modify(|held| _ = held.remove(&self.place));
+    }
+}
+
 /// A session's entries in the table. They end with this value, also if its engine restarts.
 #[derive(Debug)]
-pub(crate) struct Publication {
+pub struct Publication {
     table: Arc<SharedClaims>,
     place: u64,
     claims: Vec<Claim>,

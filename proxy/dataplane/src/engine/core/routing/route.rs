@@ -5,7 +5,7 @@ use crate::engine::core::servers::table::Route;
 use crate::engine::core::{Core, Flags, Lane, Server, Stall, State};
 use crate::ids::{BackendId, SessionId};
 use crate::slots::SLOT_COUNT;
-use crate::topology::Topology;
+use crate::topology::{Group, Topology};
 use ahash::AHashSet;
 use codis_conventions::reserved::{self, LENT_PREFIX};
 use std::sync::Arc;
@@ -59,6 +59,25 @@ impl Core {
         asks_more
     }
 
+    /// The connections whose writes must not be acknowledged by a topology that needs fewer
+    /// replicas, because their master has been replaced or restarted since the one in force.
+    pub(crate) fn unconfirmable_by(&self, new: &Topology) -> Vec<BackendId> {
+        let mut found = Vec::new();
+        for group in &new.groups {
+            let is_lowered = |old: &&Group| old.write_acks.replicas > group.write_acks.replicas;
+            let mut known = self.routes.topology.groups.iter().filter(is_lowered);
+            let Some(old) = known.find(|old| old.master == group.master) else { continue };
+            let (old, tenure) = (old.tenure, group.tenure);
+            let is_same_process = old.process.is_none() || old.process == tenure.process;
+            if old.failover_epoch != tenure.failover_epoch || !is_same_process {
+                let servers = self.routes.servers.iter().filter(|it| it.address == group.master);
+                let connections = servers.flat_map(Server::connections);
+                found.extend(connections.filter(|it| !self.backends[*it].owes_nothing()));
+            }
+        }
+        found
+    }
+
     /// Builds the list of the topology's servers. Returns the connections that no server uses any
     /// more.
     fn install_servers(&mut self, topology: &Topology) -> Vec<BackendId> {
@@ -76,7 +95,7 @@ impl Core {
                 .map(|set| set.iter().map(|a| list.index(a, group.id, true)).collect())
                 .collect();
             list.servers[usize::from(master)].has_replicas = !sets.is_empty();
-            list.servers[usize::from(master)].write_acks = group.write_acks;
+            list.servers[usize::from(master)].set_write_acks(group.write_acks);
             list.servers[usize::from(master)].own_replicas.clone_from(&group.own_replicas);
             for replica in sets.iter().flatten().filter(|replica| **replica != master) {
                 list.servers[usize::from(*replica)].master = master;

@@ -46,6 +46,7 @@ impl Core {
         let flow = self.send_ordinary(session, backend, command, request);
         if flow == Flow::Next && command::may_write(command) {
             self.sessions[session].written.recent.insert(group);
+            self.backends[backend].probes.is_due = true;
         }
         flow
     }
@@ -72,6 +73,7 @@ impl Core {
         // Scripts have no such flag, and come through `send`.
         if command.command().flags.intersects(command::Flags::WRITE) {
             target.written.recent.insert(server.group);
+            server.probes.is_due = true;
         }
         let entry = target.entry(session, command, self.now_us);
         server.push_bytes(&mut self.pool, entry, request.bytes);
@@ -137,6 +139,7 @@ impl Core {
             && let Some(writer) = self.sessions.get_mut(session)
         {
             writer.written.recent.insert(self.backends[backend].group);
+            self.backends[backend].probes.is_due = true;
         }
         let target = &mut self.backends[backend];
         target.push(&mut self.pool, entry, body);

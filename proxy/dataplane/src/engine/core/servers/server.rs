@@ -44,6 +44,15 @@ impl Server {
         &self.address
     }
 
+    pub(crate) fn set_write_acks(&mut self, acks: WriteAcks) {
+        self.write_acks = acks;
+        if acks.replicas == 0 {
+            // If writes wait for replicas again, these are counted anew.
+            let health = &mut self.health;
+            (health.lacking_since_us, health.lacks_replicas, health.is_late) = (None, false, false);
+        }
+    }
+
     /// Whether it is a master with too few replicas to acknowledge writes.
     pub(crate) fn lacks_replicas(&self) -> bool {
         self.write_acks.replicas > 0 && self.health.lacks_replicas

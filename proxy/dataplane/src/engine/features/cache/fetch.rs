@@ -16,8 +16,7 @@ use crate::resp::{encode, write};
 
 impl Cache {
     /// The connection to fetch a hot key's replies on, if it is ready. It is made on first use.
-    /// `None` also for a server that does not support tracking, or whose replicas have to confirm
-    /// writes.
+    /// `None` also for a server that does not support tracking.
     pub(super) fn source(
         &mut self,
         core: &mut Core,
@@ -28,9 +27,6 @@ impl Cache {
         let Route::Server { master, .. } = core.routes.slots[usize::from(slot)] else {
             return None;
         };
-        if core.routes.servers[usize::from(master)].write_acks.replicas > 0 {
-            return None;
-        }
         let source = core.lookout(master, database)?;
         if core.backends[source].state == State::Idle {
             core.connect(source);
@@ -132,8 +128,7 @@ impl Cache {
             let server = entry.source.and_then(|source| backends.get(source));
             let stays = match routes.newest(usize::from(entry.slot)) {
                 Route::Server { master, .. } => {
-                    routes.servers[usize::from(master)].write_acks.replicas == 0
-                        && server.is_some_and(|server| !server.retired && server.server == master)
+                    server.is_some_and(|server| !server.retired && server.server == master)
                 }
                 // Another server may have the slot for a while before it returns.
                 Route::Parked | Route::Offline | Route::Moving => false,

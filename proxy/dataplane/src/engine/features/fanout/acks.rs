@@ -15,8 +15,10 @@
 //!
 //! With `write_acks`, replies to writes wait here too. All writes answered in a turn count as one
 //! more waiting request; see [`super::writes`]. They have two lines to each master, each with its
-//! own connection, so that the next round begins while replicas still confirm the last one.
+//! own connection, so that the next round begins while distant replicas still confirm the last one.
+//! Near replicas need only one line, whose rounds then cover more writes each.
 
+use super::early;
 use super::outside::Check;
 use super::wait::{INTERRUPTED, is_steady};
 use super::writes::Unsure;
@@ -25,7 +27,7 @@ use crate::command::{CommandId, ids};
 use crate::engine::core::connections::answers::UNBLOCKED;
 use crate::engine::core::routing::forward::Master;
 use crate::engine::core::servers::server::WAITERS;
-use crate::engine::core::{Core, Flags, Kind, Server, Stall};
+use crate::engine::core::{Backend, Core, Flags, Kind, Server, Stall};
 use crate::engine::features::fanout::writes::release_writes;
 use crate::ids::BackendId;
 use crate::resp::request::strict_integer;
@@ -41,10 +43,15 @@ use std::sync::Arc;
 const ROUND_MS: u64 = 50;
 const DOUBLED_MAX: u32 = 3;
 
-/// The parts of a round: its marker, its last request, and a WAIT that a [`Check`] follows.
+/// Rounds that take longer than this overlap, in microseconds.
+const QUICK_US: u64 = 1000;
+
+/// The parts of a round: its marker, its last request, a WAIT that a [`Check`] follows, and the
+/// request for the offset before the marker.
 const MARKER: u32 = 0;
 const LAST: u32 = 1;
 const CHECKED: u32 = 2;
+const OFFSET: u32 = 3;
 
 /// How many replicas and append-only files have the writes of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +94,8 @@ pub(super) struct Line {
     round: u64,
     /// The kind of the present question, while there is one.
     asked: Option<Option<i64>>,
-    /// When the present round, or the last one, ends at the latest.
+    /// When the present round, or the last one, has begun, and when it ends at the latest.
+    since_us: u64,
     until_us: u64,
     /// How many replicas the present question asks for.
     wanted: i64,
@@ -105,6 +113,17 @@ pub(super) struct Line {
     check: Option<Check>,
     /// How many replicas outside the group the last round has counted, if it had too few others.
     outside: i64,
+    /// The next round is also for writes that have not been answered; see [`early`].
+    is_early: bool,
+    /// Such a round is under way, and the master's offset before its marker.
+    runs_early: bool,
+    offset: Option<u64>,
+}
+
+impl Line {
+    fn has_writes_for(&self, round: u64) -> bool {
+        self.waiting.iter().any(|it| it.who == Who::Writes && it.round == round)
+    }
 }
 
 impl Acks {
@@ -246,6 +265,7 @@ impl FanOuts {
                 waiting,
                 round: 0,
                 asked: None,
+                since_us: 0,
                 until_us: 0,
                 wanted: 0,
                 doubled: 0,
@@ -255,6 +275,9 @@ impl FanOuts {
                 writers,
                 check: None,
                 outside: 0,
+                is_early: false,
+                runs_early: false,
+                offset: None,
             })
         }) as u32
     }
@@ -267,36 +290,108 @@ impl FanOuts {
         if source.unconfirmed.back().is_some_and(|last| last.round == round) {
             return round;
         }
-        let (acks, address) = (source.write_acks, Arc::clone(&source.address));
-        let is_next = |known: &Waiting| known.who == Who::Writes && known.round == round;
-        // The line that asks at the end of this turn already, or else the one that is free first.
-        let mut places = [(true, false, 0); WAITERS];
-        for (_, line) in self.lines.iter().filter(|(_, line)| line.address == address) {
-            let is_new = !line.waiting.iter().any(is_next);
-            places[line.place] = (is_new, line.asked.is_some(), line.until_us);
-        }
-        let place = (0..WAITERS).min_by_key(|place| places[*place]).unwrap_or(0);
-        let index = self.line_at(&address, place);
-        let due_us = Some(core.now_us + acks.timeout_us);
-        let line = &mut self.lines[index as usize];
-        if !line.writers.contains(&backend) {
-            line.writers.push(backend);
-        }
-        if places[place].0 {
-            let wants = Acks { local: None, replicas: acks.replicas.into() };
-            line.waiting.push(Waiting { who: Who::Writes, wants, due_us, round });
-            self.due_lines.push(index);
-        }
+        // If an early round confirms them, they need no other one. So they wait in its line. Else
+        // they take the line that asks next already, or the one that is free first.
+        let is_probed = source.probes.in_flight > 0;
+        let index = self.best_line(
+            core,
+            source,
+            |line| {
+                let is_covered = is_probed && (line.runs_early || line.is_early);
+                (
+                    !is_covered,
+                    !is_covered && !line.has_writes_for(round),
+                    line.asked.is_some() != is_covered,
+                    line.until_us,
+                )
+            },
+            (true, true, false, 0),
+        );
+        self.add_writer(core, index, backend, 0);
         round
     }
 
-    /// Requests confirmation of the writes that were answered in this turn.
+    /// Asks for a round that may confirm the writes in flight on a connection. Returns false if no
+    /// line is free.
+    pub(super) fn expect_early(&mut self, core: &Core, backend: BackendId) -> bool {
+        let (source, round) = (&core.backends[backend], self.rounds + 1);
+        let rank = |line: &Line| (line.asked.is_some(), !line.has_writes_for(round));
+        let index = self.best_line(core, source, rank, (false, true));
+        if self.lines[index as usize].asked.is_some() {
+            return false;
+        }
+        self.lines[index as usize].is_early = true;
+        // Over a distance, one connection may be a little faster than another.
+        let round_trip_us = u64::from(source.round_trip_us);
+        let begins_us = if round_trip_us > QUICK_US { core.now_us + round_trip_us / 16 } else { 0 };
+        self.add_writer(core, index, backend, begins_us);
+        true
+    }
+
+    /// The line to a connection's master with the lowest rank. `unused` is that of a new one.
+    fn best_line<Rank: Ord + Copy>(
+        &mut self,
+        core: &Core,
+        source: &Backend,
+        rank: impl Fn(&Line) -> Rank,
+        unused: Rank,
+    ) -> u32 {
+        let mut ranks = [unused; WAITERS];
+        for (_, line) in self.lines.iter().filter(|(_, line)| line.address == source.address) {
+            ranks[line.place] = rank(line);
+        }
+        let master = core.routes.servers.get(usize::from(source.server));
+        let places = if master.is_some_and(|it| it.health.confirms_quickly) { 1 } else { WAITERS };
+        self.line_at(&source.address, (0..places).min_by_key(|place| ranks[*place]).unwrap_or(0))
+    }
+
+    /// Makes the writes of a connection wait for the next round of a line.
+    fn add_writer(&mut self, core: &Core, index: u32, backend: BackendId, begins_us: u64) {
+        let (line, round) = (&mut self.lines[index as usize], self.rounds + 1);
+        if !line.writers.contains(&backend) {
+            line.writers.push(backend);
+        }
+        if !line.has_writes_for(round) {
+            let acks = core.backends[backend].write_acks;
+            let wants = Acks { local: None, replicas: acks.replicas.into() };
+            let due_us = Some(core.now_us + acks.timeout_us);
+            line.waiting.push(Waiting { who: Who::Writes, wants, due_us, round });
+            self.due_lines.push((index, begins_us));
+        }
+    }
+
+    /// Applies a topology in which masters need fewer replicas to the writes that are held back.
+    pub(crate) fn lower_acks(&mut self, core: &mut Core) {
+        let mut confirmed = Vec::new();
+        for (index, line) in self.lines.iter_mut() {
+            let Some(master) = master_at(core, &line.address) else { continue };
+            let needed = i64::from(master.write_acks.replicas);
+            for waiting in line.waiting.iter_mut().filter(|it| it.who == Who::Writes) {
+                waiting.wants.replicas = waiting.wants.replicas.min(needed);
+                confirmed.extend((needed == 0).then_some(index as u32));
+            }
+        }
+        for index in confirmed {
+            self.end_writes(core, index, u64::MAX, &Ok(()));
+        }
+    }
+
+    /// Requests confirmation of the writes that were sent or answered in this turn.
+    #[inline]
     pub(crate) fn ask_for_acks(&mut self, core: &mut Core) {
-        for line in mem::take(&mut self.due_lines) {
+        self.probe_writes(core);
+        while let Some(place) = self.due_lines.iter().position(|(_, at_us)| *at_us <= core.now_us) {
+            let (line, _) = self.due_lines.remove(place);
             if self.lines.contains(line as usize) {
                 self.next_round(core, line);
             }
         }
+    }
+
+    /// When [`FanOuts::ask_for_acks`] is due.
+    #[inline]
+    pub(crate) fn due_us(&self) -> u64 {
+        self.due_lines.iter().map(|(_, at_us)| *at_us).min().unwrap_or(u64::MAX)
     }
 
     /// Asks the master the next question for its waiting requests, unless one is pending.
@@ -308,13 +403,19 @@ impl FanOuts {
         if self.is_interrupted(core, index) {
             self.interrupt(core, index);
         }
-        let Some(line) = self.lines.get(index as usize) else { return };
+        let Some(line) = self.lines.get_mut(index as usize) else { return };
+        let holds =
+            |it: &BackendId| core.backends.get(*it).is_some_and(|it| !it.unconfirmed.is_empty());
+        if !line.is_early && !line.writers.iter().any(holds) {
+            line.waiting.retain(|waiting| waiting.who != Who::Writes);
+        }
         let Some(first) = line.waiting.first() else {
             self.lines.remove(index as usize);
             return;
         };
         let kind = first.wants.local;
-        let address = Arc::clone(&line.address);
+        let renamed = line.writers.iter().find_map(|writer| new_address(core, *writer));
+        let address = renamed.unwrap_or_else(|| Arc::clone(&line.address));
         let place = line.place;
         match core.waiter(&address, place) {
             Some(backend) if core.backends[backend].takes_requests() => {
@@ -348,8 +449,9 @@ impl FanOuts {
             line.marked == Some(backend) && line.waiting.iter().all(|one| one.round <= last);
         if !is_marked {
             self.rounds += 1;
-            (line.round, line.marked) = (self.rounds, Some(backend));
+            (line.round, line.marked, line.offset) = (self.rounds, Some(backend), None);
         }
+        line.runs_early = mem::take(&mut line.is_early) && !is_marked && line.check.is_some();
         line.asked = Some(kind);
         let alike = || line.waiting.iter().filter(|waiting| waiting.wants.local == kind);
         // Ask for at least 1 replica. WAIT 0 would return immediately, before any replica can have
@@ -369,7 +471,7 @@ impl FanOuts {
         let has_time = |it: &&Waiting| it.due_us.is_none_or(|due_us| left_ms(due_us) >= round_ms);
         let is_owed = alike().filter(has_time).any(|it| it.round <= last && wants(it) <= online);
         let wait_ms = left.filter(|_| !is_owed).unwrap_or(round_ms).clamp(1, round_ms);
-        (line.wanted, line.until_us) = (replicas, now_us + wait_ms * 1000);
+        (line.wanted, line.since_us, line.until_us) = (replicas, now_us, now_us + wait_ms * 1000);
         let wait_ms = wait_ms.to_string();
         let replicas = replicas.to_string();
         let (replicas, wait_ms) = (replicas.as_bytes(), wait_ms.as_bytes());
@@ -386,18 +488,30 @@ impl FanOuts {
             Some(check) => &[(MARKER, mark), (CHECKED, question), (LAST, check.question())][..],
             None => &[(MARKER, mark), (LAST, question)],
         };
-        for &(part, words) in &questions[usize::from(is_marked)..] {
+        let offset = line.runs_early.then_some((OFFSET, early::ROLE));
+        for &(part, words) in offset.iter().chain(&questions[usize::from(is_marked)..]) {
             let bytes = encode::request(words);
             core.ask(backend, ids::WAIT, Kind::Acks { line: index, part }, &bytes);
         }
+        core.send_last(backend);
     }
 
     /// Handles the reply to a part of a round.
-    pub(crate) fn on_acks(&mut self, core: &mut Core, index: u32, part: u32, reply: &[u8]) {
+    pub(crate) fn on_acks(
+        &mut self,
+        core: &mut Core,
+        backend: BackendId,
+        (index, part): (u32, u32),
+        reply: &[u8],
+    ) {
         // After a panic, the question may be for nobody.
         let Some(line) = self.lines.get_mut(index as usize) else { return };
         if part == CHECKED {
             return line.check.iter_mut().for_each(|check| check.counted = reply.to_vec());
+        }
+        if part == OFFSET {
+            line.offset = early::offset_in(reply);
+            return;
         }
         if part == MARKER {
             let failed = read::error(reply).is_some() || needs_script(reply);
@@ -405,6 +519,7 @@ impl FanOuts {
             return;
         }
         let kind = line.asked.take().flatten();
+        line.runs_early = false;
         let failed = line.failed.take();
         if failed.is_some() {
             line.marked = None;
@@ -437,12 +552,27 @@ impl FanOuts {
                 }
             }
         }
+        if let (Some(check), Ok(acks)) = (&check, &acks) {
+            let (line, server) = (&self.lines[index as usize], core.backends[backend].server);
+            let master = core.routes.servers.get_mut(usize::from(server));
+            // The writes may have run after this proxy has acknowledged another in-sync set.
+            if let Some(master) = master.filter(|master| check.is_current(master)) {
+                master.health.confirms_quickly = core.now_us - line.since_us <= QUICK_US;
+                if let Some(offset) = line.offset {
+                    early::on_confirmed(core, backend, acks.replicas - line.outside, offset);
+                }
+            }
+        }
         if acks.is_err() && self.is_interrupted(core, index) {
             self.interrupt(core, index);
         }
         self.double_round(core, index, &acks);
         self.end_acks_round(core, index, kind, &acks);
-        self.next_round(core, index);
+        match check {
+            // The next round can then confirm the writes in flight too.
+            Some(_) => self.due_lines.push((index, 0)),
+            None => self.next_round(core, index),
+        }
     }
 
     /// Whether sessions wait in a line whose master is changing, or has lost its connection.
@@ -626,10 +756,19 @@ impl FanOuts {
     }
 }
 
+/// The address that the master of a retired connection has now, if it is still the same process.
+fn new_address(core: &Core, writer: BackendId) -> Option<Address> {
+    let source = core.backends.get(writer).filter(|source| source.retired)?;
+    let group = core.routes.topology.groups.iter().find(|group| group.id == source.group)?;
+    (group.tenure.process == Some(source.process)).then(|| Arc::clone(&group.master))
+}
+
+fn master_at<'a>(core: &'a Core, address: &Address) -> Option<&'a Server> {
+    core.routes.servers.iter().find(|server| !server.replica && server.address() == address)
+}
+
 fn online_replicas(core: &Core, address: &Address) -> i64 {
-    let is_it = |server: &&Server| !server.replica && *server.address() == *address;
-    let master = core.routes.servers.iter().find(is_it);
-    master.map_or(0, |server| i64::from(server.health.online_replicas))
+    master_at(core, address).map_or(0, |server| i64::from(server.health.online_replicas))
 }
 
 #[cfg(test)]

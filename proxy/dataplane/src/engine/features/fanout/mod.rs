@@ -15,12 +15,14 @@
 //! - [`scripts`] keeps the scripts of all masters the same, and [`libraries`] shows functions.
 //! - [`trial`] loads functions, and [`once`] changes them for a client that asks every node.
 //! - [`acks`] waits for replicas: for WAIT ([`wait`]), and for the replies that [`writes`] holds.
+//!   [`early`] lets that begin before these replies have arrived.
 //! - [`one`] sends a command to one named server.
 //! - [`memory`] adds up MEMORY STATS.
 //! - [`merge`] has the commands that only need to combine replies.
 
 mod acks;
 mod cursor;
+mod early;
 mod flush;
 mod history;
 mod keys;
@@ -49,6 +51,7 @@ use crate::engine::features::fanout::scripts::on_scripts_exist;
 use crate::ids::{BackendId, SessionId};
 use crate::resp::{encode, read};
 use crate::topology::{Address, GroupIndex, Slot, SlotState, Topology};
+pub(crate) use early::on_probe;
 use history::History;
 use keys::{Draw, Sizes};
 use merge::Rule;
@@ -72,8 +75,10 @@ pub(crate) struct FanOuts {
     lines: Slab<acks::Line>,
     /// How many rounds of acknowledgements have begun.
     rounds: u64,
-    /// Lines in which writes have begun to wait in this turn.
-    due_lines: Vec<u32>,
+    /// Lines that begin their next round at the end of a turn, each with the earliest time for it.
+    due_lines: Vec<(u32, u64)>,
+    /// The connections whose newest writes have no probe behind them.
+    unprobed: Vec<BackendId>,
     /// The fan-outs that continue when parked requests do, and since when they wait.
     suspended: Vec<(u32, u64)>,
 }

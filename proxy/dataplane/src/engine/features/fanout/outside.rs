@@ -28,6 +28,11 @@ impl Check {
         Some(Self { own, by_info: master.health.lacks_role, counted: Vec::new() })
     }
 
+    /// Whether it counts the replicas that count for this master now.
+    pub(super) fn is_current(&self, master: &Server) -> bool {
+        master.own_replicas.as_ref() == Some(&self.own)
+    }
+
     pub(super) fn question(&self) -> &'static [&'static [u8]] {
         if self.by_info { &[b"INFO", b"replication"] } else { &[b"ROLE"] }
     }

@@ -2,10 +2,13 @@
 //!
 //! A master replies to a write before its replicas have it. The proxy holds such a reply back while
 //! the connection continues: later requests are answered, and their replies wait only for the order
-//! within their session. At the end of each turn, one marker write and one WAIT cover all writes
-//! that were answered in the turn ([`super::acks`]). Once enough replicas have the marker,
-//! they have all earlier writes, and the replies are passed on. To the rest of the engine this
-//! looks like a slower server.
+//! within their session. One marker write and one WAIT cover all writes that were answered before
+//! ([`super::acks`]), and usually those that were only sent ([`super::early`]). Once enough replicas
+//! have the marker, they have all earlier writes, and the replies are passed on. To the rest of the
+//! engine this looks like a slower server.
+//!
+//! A topology that needs fewer replicas also applies to the replies that are held back. So they go
+//! on when a dead replica has left its group's in-sync set.
 //!
 //! If replicas do not confirm in time, clients get an error that the write is on the master only. A
 //! master that has lost its replicas gets no more writes. They are refused before they run, until
@@ -75,7 +78,7 @@ impl FanOuts {
     ) {
         let round = self.expect_acks(core, backend);
         let source = &mut core.backends[backend];
-        let kept = Unconfirmed { entry: *entry, reply: reply.into(), round };
+        let kept = Unconfirmed { entry: *entry, reply: reply.into(), round, offset: None };
         source.unconfirmed.push_back(kept);
         if reply.len() >= LARGE_BYTES
             && let Some(session) = core.asker_of(entry)

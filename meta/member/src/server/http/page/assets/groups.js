@@ -284,7 +284,7 @@ export function openGroup(gid) {
       text:
         t('How many replicas must confirm a write before the client gets its reply. With fewer replicas, writes are refused.'),
       fields: [{ name: 'replicas', label: t('Replicas'), type: 'number', min: 0, max: 16,
-          value: group.write_acks ?? 0,
+          value: group.write_acks ?? '',
         hint: t('Empty for the value of the setting write_acks.') }],
       run: async ({ replicas }) => {
         const set = replicas === '' ? {} : { replicas: Number(replicas) };
@@ -316,7 +316,10 @@ export function openGroup(gid) {
           h('button', { class: 'link', onclick: () => openServer(gid, addr) }, addr),
           group.servers && stateBadge(group.servers[addr]))),
         option(t('Add a master or a replica'), t('Add a server…'), () => addServer(gid)),
-        option(t('{0} replicas confirm each write', group.write_acks ?? 0), t('Change…'), setAcks),
+        h('p', {}, group.is_protected ? t('A failover would lose no acknowledged write.')
+          : t('Its master may have the only copy of acknowledged writes.')),
+        option(group.write_acks == null ? t('A replica confirms each write while one is in sync')
+          : t('{0} replicas confirm each write', group.write_acks), t('Change…'), setAcks),
         option(t('Move all its slots to the other groups'), t('Plan moves'), drain),
         option(t('Remove the empty group'), t('Remove…'), remove, true)),
     ];

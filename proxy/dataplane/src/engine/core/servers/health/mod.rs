@@ -68,6 +68,8 @@ pub(crate) struct Health {
     pub(crate) online_replicas: u8,
     /// It has refused ROLE, so INFO must list its replicas.
     pub(crate) lacks_role: bool,
+    /// Its replicas have confirmed the last writes so quickly that rounds need not overlap.
+    pub(crate) confirms_quickly: bool,
     /// If it is a master: since when it has had fewer replicas than `write_acks` requires.
     pub(crate) lacking_since_us: Option<u64>,
     /// From when on it may get new connections for [heavy](super::heavy) sessions.
