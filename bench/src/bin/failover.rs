@@ -4,7 +4,7 @@
 
 use clap::{Parser, ValueEnum};
 use codis_bench::{Programs, describe_machine};
-use codis_testbed::{Client, Process, Redis, RedisOptions, Value, encode, free_port};
+use codis_testbed::{Admin, Client, Process, Redis, RedisOptions, Value, encode, free_port};
 use hdrhistogram::Histogram;
 use std::collections::VecDeque;
 use std::io;
@@ -31,9 +31,9 @@ struct Options {
     /// Writes per second of all clients together
     #[arg(long, default_value_t = 20_000)]
     rate: u64,
-    /// Replicas that confirm each write with Codis, which then has one more replica
-    #[arg(long, default_value_t = 0)]
-    write_acks: usize,
+    /// Replicas that confirm each write with Codis, which then has one more replica [default: auto]
+    #[arg(long)]
+    write_acks: Option<usize>,
     /// Measure only Codis, not Sentinel
     #[arg(long)]
     alone: bool,
@@ -80,6 +80,10 @@ enum Fault {
     Emptied,
     /// It is killed and restarted at once, with a snapshot from before the load
     Outdated,
+    /// It stays, and the process of a replica is killed
+    ReplicaKilled,
+    /// It stays, and the process of a replica does not run
+    ReplicaFrozen,
 }
 
 impl Fault {
@@ -92,12 +96,8 @@ impl Fault {
 fn main() {
     let options = Options::parse();
     println!("# Failovers\n\n{}.\n", describe_machine(&[]));
-    if options.write_acks > 0 {
-        println!(
-            "With Codis {} of {} replicas confirm each write.\n",
-            options.write_acks,
-            options.write_acks + 1
-        );
+    if let Some(acks) = options.write_acks {
+        println!("With Codis {acks} of {} replicas confirm each write.\n", acks + 1);
     }
     println!(
         "A master with one replica, {} writes/s by {WRITERS} clients. From the last write that the \
@@ -200,6 +200,7 @@ struct Bed {
     connect: Arc<dyn Fn(u64) -> io::Result<Client> + Send + Sync>,
     /// The addresses of the proxies, if there are any.
     proxies: Vec<String>,
+    admin: Option<Admin>,
     _rest: Vec<Box<dyn std::any::Any + Send>>,
 }
 
@@ -218,19 +219,26 @@ fn servers(replicas: usize) -> Vec<Redis> {
 
 /// Starts two proxies with two shards each, and a metadata member.
 fn codis(options: &Options) -> Bed {
-    let servers = servers(options.write_acks + 1);
+    let servers = servers(options.write_acks.unwrap_or(0) + 1);
     let mut cluster = options.programs.cluster(1);
     servers[1..].iter().for_each(wait_for_link);
     cluster.add_group(1, &Vec::from_iter(servers.iter().map(Redis::address)), 0..=1023);
-    cluster.admin.run(&format!("config set write_acks {}", options.write_acks));
+    if let Some(acks) = options.write_acks {
+        cluster.admin.run(&format!("config set write_acks {acks}"));
+    }
     let proxy = cluster.proxy_options(&options.programs.proxy).shards(2);
     cluster.add_proxies(2, &proxy);
     let addresses = [0, 1].map(|place: usize| cluster.proxies[place].address());
     let known = addresses.to_vec();
     let connect = move |writer: u64| Client::try_connect(&*addresses[(writer % 2) as usize]);
-    // The group needs time to see that the replica follows.
-    sleep(SETTLE);
-    Bed { servers, connect: Arc::new(connect), proxies: known, _rest: vec![Box::new(cluster)] }
+    let admin = Some(cluster.admin.clone());
+    Bed {
+        servers,
+        connect: Arc::new(connect),
+        proxies: known,
+        admin,
+        _rest: vec![Box::new(cluster)],
+    }
 }
 
 /// Starts three sentinels. Clients ask them for the master, as client libraries do.
@@ -264,7 +272,7 @@ fn sentinels() -> Bed {
             other => Err(io::Error::other(format!("{other:?}"))),
         }
     };
-    Bed { servers, connect: Arc::new(connect), proxies: Vec::new(), _rest: rest }
+    Bed { servers, connect: Arc::new(connect), proxies: Vec::new(), admin: None, _rest: rest }
 }
 
 /// Runs `codis-loadtest check` against the proxies, if that is wanted.
@@ -272,7 +280,7 @@ fn check(bed: &Bed, options: &Options) -> Option<Child> {
     let program = options.loadtest.as_ref().filter(|_| !bed.proxies.is_empty())?;
     let mut command = Command::new(program);
     command.args(["check", "--duration", CHECKED, "--rate", "2000", "--timeout", "1s"]);
-    // The bench uses `check` with `write_acks` only.
+    // A read may see a write that no replica has confirmed yet.
     command.args(["--ignore-reads", "-t"]);
     command.arg(bed.proxies.join(",")).stdin(Stdio::null()).stdout(Stdio::piped());
     Some(
@@ -319,18 +327,26 @@ fn once(bed: &mut Bed, options: &Options, fault: Fault, round: u64) -> (Duration
     // Clients write every 20 ms, so the fault must not always come at the same moment.
     sleep(Duration::from_secs(1) + Duration::from_micros(fastrand::u64(..20_000)));
     load.shared.gap.store(0, SeqCst);
+    let replica = (old + 1) % bed.servers.len();
     match fault {
+        Fault::ReplicaKilled => bed.servers[replica].kill(),
+        Fault::ReplicaFrozen => bed.servers[replica].process().freeze(),
         Fault::Killed => bed.servers[old].kill(),
         Fault::Terminated => bed.servers[old].process().terminate(),
         Fault::Frozen => bed.servers[old].process().freeze(),
         Fault::Emptied | Fault::Outdated => bed.servers[old].restart_with(snapshot.as_deref()),
     }
     let now = load.shared.now();
-    if fault.restarts() {
+    if !matches!(fault, Fault::Killed | Fault::Terminated | Fault::Frozen) {
         wait("clients write again", || load.shared.last.load(SeqCst) > now + 1_000_000);
         let gap = Duration::from_micros(load.shared.gap.load(SeqCst));
         let (written, failed) = load.stop();
         finish(check);
+        match fault {
+            Fault::ReplicaKilled => bed.servers[replica].restart(),
+            Fault::ReplicaFrozen => bed.servers[replica].process().thaw(),
+            _ => {}
+        }
         wait_for_replicas(&bed.servers);
         let master = bed.servers.iter().find(|server| leads(server)).expect("there is a master");
         return (gap, missing(master, &written), failed);
@@ -360,6 +376,9 @@ fn recover(bed: Bed) -> JoinHandle<Bed> {
     std::thread::spawn(move || {
         wait_for_replicas(&bed.servers);
         sleep(SETTLE);
+        let replicas = bed.servers.iter().filter(|server| info(server).contains("role:slave"));
+        let replicas = Vec::from_iter(replicas.map(Redis::address));
+        bed.admin.iter().for_each(|admin| admin.await_in_sync(&replicas));
         bed
     })
 }

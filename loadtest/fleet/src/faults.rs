@@ -43,7 +43,8 @@ enum Crash {
 /// Which of a group's writes survive for certain.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Survives {
-    /// Those that were on its replicas. With `write_acks`, that is every acknowledged one.
+    /// Those that were on its replicas. With `write_acks=1`, that is every acknowledged one. By
+    /// default, [`crate::losses`] decides.
     Replicated,
     /// Those in the snapshots that were made before the history began.
     Saved,
@@ -178,6 +179,11 @@ impl Strike<'_> {
                 say(&format!("{} has replaced {master}", status.master(self.gid)));
                 sleep(Duration::from_millis(self.rng.u64(..800)));
                 return self.check_release(status.master(self.gid), &offsets);
+            }
+            // Under load, a replica behind a slow link leaves the in-sync set.
+            let is_slow = self.cluster.setup.replica_megabits.is_some();
+            if is_slow && status.reports(&[master, "was not in sync"]) {
+                return Ok(());
             }
             if began.elapsed() > PATIENCE {
                 let how = format!("{master} stays the master; status says {:?}", status.problems);

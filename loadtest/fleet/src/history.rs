@@ -395,6 +395,9 @@ impl History {
                     .any(|it| concerns(it.0) && !before.losses.contains(it)),
                 is_destroyed: damages().any(|damage| damage.destroys || is_unprotected)
                     || discarded.iter().any(|of| concerns(*of)),
+                may_lose_second: setup.is_cache()
+                    || damages()
+                        .any(|it| is_unprotected || !matches!(it.survives, Survives::Replicated)),
             };
             loss.check()?;
         }

@@ -41,7 +41,8 @@ fn without_kept(cluster: &Cluster, gid: u64, former: &str) -> Checked<Option<Sta
         let master = cluster.server(status.master(gid));
         let is_linked =
             |it: &String| cluster.server(it).info().is_ok_and(|it| follows(&it, master));
-        if is_kept && status.group(gid).servers[1..].iter().all(is_linked) {
+        let is_in_sync = status.group(gid).out_of_sync.iter().all(|it| it == former);
+        if is_kept && is_in_sync && status.group(gid).servers[1..].iter().all(is_linked) {
             return Ok(Some(status));
         }
         if began.elapsed() > distance::patience(&cluster.setup) {

@@ -137,6 +137,9 @@ fn replicates(cluster: &Cluster, group: &Group) -> Result<(), String> {
             return Err(format!("{address} does not catch up"));
         }
     }
+    if let Some(address) = group.out_of_sync.first() {
+        return Err(format!("{address} does not join the in-sync set"));
+    }
     match group.is_changing {
         true => Err(format!("the change of the master of group {} does not end", group.gid)),
         false => Ok(()),

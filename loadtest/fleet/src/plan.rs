@@ -290,6 +290,11 @@ pub(crate) enum Disk {
 }
 
 impl Setup {
+    /// Whether its groups replicate asynchronously by default.
+    pub(crate) fn is_cache(&self) -> bool {
+        self.persistence == Persistence::None && self.may_evict(false)
+    }
+
     pub(crate) fn has_one_release(&self) -> bool {
         self.groups.iter().flatten().all(|release| *release == self.groups[0][0])
     }

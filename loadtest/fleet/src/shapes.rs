@@ -41,7 +41,12 @@ pub(crate) fn begin(
             let start = |_| cluster.start_server(last + 1, release);
             let servers: Vec<String> = (0..usual.unwrap_or(1)).map(start).collect();
             scale = format!("--add {}", servers.join(" "));
-            groups.push(Group { gid: last + 1, servers, is_changing: false });
+            groups.push(Group {
+                gid: last + 1,
+                servers,
+                is_changing: false,
+                out_of_sync: Vec::new(),
+            });
         }
         Reshape::Shrink => {
             groups.pop();

@@ -28,6 +28,8 @@ pub(crate) struct Group {
     pub(crate) servers: Vec<String>,
     /// A promotion is running, or a replaced master is not a replica yet.
     pub(crate) is_changing: bool,
+    /// The replicas that are no members of the in-sync set.
+    pub(crate) out_of_sync: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -58,6 +60,11 @@ impl Status {
             servers: list(&group["servers"]).map(|server| text(&server["addr"])).collect(),
             is_changing: !group["promotion"].is_null()
                 || list(&group["servers"]).any(|server| !server["deposed"].is_null()),
+            out_of_sync: list(&group["servers"])
+                .skip(1)
+                .filter(|server| server["is_in_sync"] == false)
+                .map(|server| text(&server["addr"]))
+                .collect(),
         };
         let slot = |slot: &Value| Slot {
             gid: slot["group"].as_u64().unwrap_or(0),
