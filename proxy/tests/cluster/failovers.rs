@@ -112,10 +112,14 @@ fn clients_of_a_killed_master_get_errors_only_for_writes_in_flight() {
                 // The limit ends the thread if the test has failed.
                 while !is_over.load(SeqCst) && count.fetch_add(1, SeqCst) < 200_000 {
                     let replies = requests.split(';').map(|line| format!("{:?}", client.run(line)));
-                    errors.extend(replies.filter(|reply| reply.contains("ERR")));
+                    errors.extend(
+                        replies.filter(|reply| reply.starts_with('-') || reply.contains("ERR")),
+                    );
                 }
                 assert!(errors.len() <= *allowed, "{requests}: {errors:?}");
-                assert!(errors.iter().all(|error| error.contains("connection lost")), "{errors:?}");
+                let may_have_run =
+                    |it: &String| it.contains("connection lost") || it.contains("may not have it");
+                assert!(errors.iter().all(may_have_run), "{errors:?}");
             });
         }
         all_go_on();

@@ -228,6 +228,8 @@ fn a_restored_metadata_group_has_the_role_that_its_servers_show() {
     await_replicas(east);
     restore(east, &file);
     assert_eq!(status(east)["phase"], "PHASE_PRIMARY");
+    // Its replicas have joined their in-sync sets since the backup, which has raised the fences.
+    east.admin.run("slots recover --empty --confirm");
     eventually("it serves", || east.proxies[0].admin("/healthz").status == 200);
     eventually("it takes writes", || client(east).run("INCR a") == Value::Integer(3));
     catch_up(west);

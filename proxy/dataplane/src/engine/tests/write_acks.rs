@@ -272,9 +272,29 @@ fn an_element_that_was_popped_waits_and_a_lost_master_says_so() {
     let waiter = rig.waiter();
     rig.sent(waiter);
     rig.engine.on_backend_closed(waiter, "reset");
+    rig.engine.on_backend_closed(own, "reset");
     rig.turn();
     let reply = rig.replies();
     assert!(reply.starts_with("-NOREPLICAS The write is on the master a:1, and"), "{reply}");
+}
+
+#[test]
+fn a_write_outlasts_the_loss_of_the_connection_that_confirms_it() {
+    let mut rig = rig();
+    let shared = rig.backend("a:1", 0);
+    rig.writes(shared);
+    let waiter = rig.waiter();
+    rig.sent(waiter);
+    rig.engine.on_backend_closed(waiter, "reset");
+    for now_us in [100_000, 200_000] {
+        rig.turn();
+        rig.to(now_us);
+    }
+    rig.turn();
+    assert_eq!((rig.replies(), rig.words(waiter)), (String::new(), ASKED.to_owned()));
+    rig.says(waiter, ":1\r\n:1\r\n");
+    rig.turn();
+    assert_eq!(rig.replies(), "+OK\r\n");
 }
 
 #[test]

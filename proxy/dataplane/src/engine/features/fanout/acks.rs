@@ -14,9 +14,11 @@
 //! another one's wait for more than a round.
 //!
 //! With `write_acks`, replies to writes wait here too. All writes answered in a turn count as one
-//! more waiting request; see [`super::writes`]. They have two lines to each master, each with its
+//! more waiting request; see [`writers`]. They have two lines to each master, each with its
 //! own connection, so that the next round begins while distant replicas still confirm the last one.
 //! Near replicas need only one line, whose rounds then cover more writes each.
+
+mod writers;
 
 use super::early;
 use super::outside::Check;
@@ -26,8 +28,7 @@ use super::{FanOuts, Part};
 use crate::command::{CommandId, ids};
 use crate::engine::core::connections::answers::UNBLOCKED;
 use crate::engine::core::routing::forward::Master;
-use crate::engine::core::servers::server::WAITERS;
-use crate::engine::core::{Backend, Core, Flags, Kind, Server, Stall};
+use crate::engine::core::{Core, Flags, Kind, Server, Stall, State};
 use crate::engine::features::fanout::writes::release_writes;
 use crate::ids::BackendId;
 use crate::resp::request::strict_integer;
@@ -43,8 +44,8 @@ use std::sync::Arc;
 const ROUND_MS: u64 = 50;
 const DOUBLED_MAX: u32 = 3;
 
-/// Rounds that take longer than this overlap, in microseconds.
-const QUICK_US: u64 = 1000;
+/// How often writes look for a connection to ask on, while that is being made again.
+const RETRY_US: u64 = 10_000;
 
 /// The parts of a round: its marker, its last request, a WAIT that a [`Check`] follows, and the
 /// request for the offset before the marker.
@@ -120,9 +121,10 @@ pub(super) struct Line {
     offset: Option<u64>,
 }
 
-impl Line {
-    fn has_writes_for(&self, round: u64) -> bool {
-        self.waiting.iter().any(|it| it.who == Who::Writes && it.round == round)
+impl Waiting {
+    /// Whether it goes on waiting if the connection to ask on is lost. No write has to run again.
+    fn outlasts_loss(&self, core: &Core) -> bool {
+        self.who == Who::Writes && self.due_us > Some(core.now_us)
     }
 }
 
@@ -282,100 +284,6 @@ impl FanOuts {
         }) as u32
     }
 
-    /// Makes the replies of a connection wait until replicas have everything that its master has
-    /// written up to now. Returns the round that will confirm it.
-    pub(super) fn expect_acks(&mut self, core: &Core, backend: BackendId) -> u64 {
-        let round = self.rounds + 1;
-        let source = &core.backends[backend];
-        if source.unconfirmed.back().is_some_and(|last| last.round == round) {
-            return round;
-        }
-        // If an early round confirms them, they need no other one. So they wait in its line. Else
-        // they take the line that asks next already, or the one that is free first.
-        let is_probed = source.probes.in_flight > 0;
-        let index = self.best_line(
-            core,
-            source,
-            |line| {
-                let is_covered = is_probed && (line.runs_early || line.is_early);
-                (
-                    !is_covered,
-                    !is_covered && !line.has_writes_for(round),
-                    line.asked.is_some() != is_covered,
-                    line.until_us,
-                )
-            },
-            (true, true, false, 0),
-        );
-        self.add_writer(core, index, backend, 0);
-        round
-    }
-
-    /// Asks for a round that may confirm the writes in flight on a connection. Returns false if no
-    /// line is free.
-    pub(super) fn expect_early(&mut self, core: &Core, backend: BackendId) -> bool {
-        let (source, round) = (&core.backends[backend], self.rounds + 1);
-        let rank = |line: &Line| (line.asked.is_some(), !line.has_writes_for(round));
-        let index = self.best_line(core, source, rank, (false, true));
-        if self.lines[index as usize].asked.is_some() {
-            return false;
-        }
-        self.lines[index as usize].is_early = true;
-        // Over a distance, one connection may be a little faster than another.
-        let round_trip_us = u64::from(source.round_trip_us);
-        let begins_us = if round_trip_us > QUICK_US { core.now_us + round_trip_us / 16 } else { 0 };
-        self.add_writer(core, index, backend, begins_us);
-        true
-    }
-
-    /// The line to a connection's master with the lowest rank. `unused` is that of a new one.
-    fn best_line<Rank: Ord + Copy>(
-        &mut self,
-        core: &Core,
-        source: &Backend,
-        rank: impl Fn(&Line) -> Rank,
-        unused: Rank,
-    ) -> u32 {
-        let mut ranks = [unused; WAITERS];
-        for (_, line) in self.lines.iter().filter(|(_, line)| line.address == source.address) {
-            ranks[line.place] = rank(line);
-        }
-        let master = core.routes.servers.get(usize::from(source.server));
-        let places = if master.is_some_and(|it| it.health.confirms_quickly) { 1 } else { WAITERS };
-        self.line_at(&source.address, (0..places).min_by_key(|place| ranks[*place]).unwrap_or(0))
-    }
-
-    /// Makes the writes of a connection wait for the next round of a line.
-    fn add_writer(&mut self, core: &Core, index: u32, backend: BackendId, begins_us: u64) {
-        let (line, round) = (&mut self.lines[index as usize], self.rounds + 1);
-        if !line.writers.contains(&backend) {
-            line.writers.push(backend);
-        }
-        if !line.has_writes_for(round) {
-            let acks = core.backends[backend].write_acks;
-            let wants = Acks { local: None, replicas: acks.replicas.into() };
-            let due_us = Some(core.now_us + acks.timeout_us);
-            line.waiting.push(Waiting { who: Who::Writes, wants, due_us, round });
-            self.due_lines.push((index, begins_us));
-        }
-    }
-
-    /// Applies a topology in which masters need fewer replicas to the writes that are held back.
-    pub(crate) fn lower_acks(&mut self, core: &mut Core) {
-        let mut confirmed = Vec::new();
-        for (index, line) in self.lines.iter_mut() {
-            let Some(master) = master_at(core, &line.address) else { continue };
-            let needed = i64::from(master.write_acks.replicas);
-            for waiting in line.waiting.iter_mut().filter(|it| it.who == Who::Writes) {
-                waiting.wants.replicas = waiting.wants.replicas.min(needed);
-                confirmed.extend((needed == 0).then_some(index as u32));
-            }
-        }
-        for index in confirmed {
-            self.end_writes(core, index, u64::MAX, &Ok(()));
-        }
-    }
-
     /// Requests confirmation of the writes that were sent or answered in this turn.
     #[inline]
     pub(crate) fn ask_for_acks(&mut self, core: &mut Core) {
@@ -385,6 +293,14 @@ impl FanOuts {
             if self.lines.contains(line as usize) {
                 self.next_round(core, line);
             }
+        }
+    }
+
+    /// Begins the next round of a line at the end of a turn, and not before this time.
+    fn ask_later(&mut self, index: u32, at_us: u64) {
+        match self.due_lines.iter_mut().find(|(line, _)| *line == index) {
+            Some((_, known_us)) => *known_us = at_us.min(*known_us),
+            None => self.due_lines.push((index, at_us)),
         }
     }
 
@@ -413,14 +329,17 @@ impl FanOuts {
             self.lines.remove(index as usize);
             return;
         };
-        let kind = first.wants.local;
-        let renamed = line.writers.iter().find_map(|writer| new_address(core, *writer));
+        let (kind, is_patient) =
+            (first.wants.local, line.waiting.iter().all(|it| it.outlasts_loss(core)));
+        let renamed = line.writers.iter().find_map(|writer| writers::new_address(core, *writer));
         let address = renamed.unwrap_or_else(|| Arc::clone(&line.address));
         let place = line.place;
         match core.waiter(&address, place) {
             Some(backend) if core.backends[backend].takes_requests() => {
                 self.ask_round(core, index, backend, kind);
             }
+            // The writes fail with their own connections if the master is gone.
+            Some(_) if is_patient => self.ask_later(index, core.now_us + RETRY_US),
             Some(backend) => {
                 let text = core.down_text(backend);
                 self.fail_line(core, index, &encode::error(&text));
@@ -540,10 +459,11 @@ impl FanOuts {
             None => Acks::of(reply).ok_or_else(|| reply.to_vec()),
         };
         line.outside = 0;
+        let is_lost = core.backends[backend].state != State::Ready;
         if let (Some(check), Ok(Acks { replicas, .. })) = (&check, &acks) {
             match check.outside(*replicas, list) {
                 Some(outside) => line.outside = outside,
-                None if check.by_info => acks = Err(list.to_vec()),
+                None if check.by_info || is_lost => acks = Err(list.to_vec()),
                 None => {
                     let servers = core.routes.servers.iter_mut();
                     let master = servers.filter(|it| *it.address() == line.address);
@@ -552,25 +472,22 @@ impl FanOuts {
                 }
             }
         }
-        if let (Some(check), Ok(acks)) = (&check, &acks) {
-            let (line, server) = (&self.lines[index as usize], core.backends[backend].server);
-            let master = core.routes.servers.get_mut(usize::from(server));
-            // The writes may have run after this proxy has acknowledged another in-sync set.
-            if let Some(master) = master.filter(|master| check.is_current(master)) {
-                master.health.confirms_quickly = core.now_us - line.since_us <= QUICK_US;
-                if let Some(offset) = line.offset {
-                    early::on_confirmed(core, backend, acks.replicas - line.outside, offset);
-                }
-            }
+        if let Ok(acks) = &acks {
+            self.lines[index as usize].on_counted(core, backend, check.as_ref(), acks.replicas);
         }
         if acks.is_err() && self.is_interrupted(core, index) {
             self.interrupt(core, index);
+        }
+        let line = &mut self.lines[index as usize];
+        if is_lost && line.waiting.iter().all(|it| it.outlasts_loss(core)) {
+            line.marked = None;
+            return self.ask_later(index, 0);
         }
         self.double_round(core, index, &acks);
         self.end_acks_round(core, index, kind, &acks);
         match check {
             // The next round can then confirm the writes in flight too.
-            Some(_) => self.due_lines.push((index, 0)),
+            Some(_) => self.ask_later(index, 0),
             None => self.next_round(core, index),
         }
     }
@@ -754,13 +671,6 @@ impl FanOuts {
             release_writes(core, writer, u64::MAX, &outcome);
         }
     }
-}
-
-/// The address that the master of a retired connection has now, if it is still the same process.
-fn new_address(core: &Core, writer: BackendId) -> Option<Address> {
-    let source = core.backends.get(writer).filter(|source| source.retired)?;
-    let group = core.routes.topology.groups.iter().find(|group| group.id == source.group)?;
-    (group.tenure.process == Some(source.process)).then(|| Arc::clone(&group.master))
 }
 
 fn master_at<'a>(core: &'a Core, address: &Address) -> Option<&'a Server> {
