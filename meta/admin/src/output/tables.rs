@@ -144,8 +144,8 @@ pub(super) fn servers(groups: &[api::Group]) -> Table {
     table
 }
 
-/// Which groups would lose no acknowledged write in a failover now, and why the others would. `None`
-/// if no group with slots has a replica.
+/// Which groups would lose no acknowledged write in a failover now, and why the others would.
+/// `None` if no group with slots has a replica.
 pub(super) fn protection(groups: &[api::Group]) -> Option<String> {
     let state = |group: &api::Group| match group {
         api::Group { is_protected: true, .. } => "protected against lost writes",

@@ -283,8 +283,8 @@ async fn strike(world: &Shared, trouble: Trouble, leaders: &mut Vec<JoinHandle<(
     }
 }
 
-/// See [`Trouble::ReplicaThenMaster`]. Proxies that only the master hears go on writing, and so does
-/// a replica that is cut off with them.
+/// See [`Trouble::ReplicaThenMaster`]. Proxies that only the master hears go on writing, and so
+/// does a replica that is cut off with them.
 async fn fail_after_replica(world: &Shared, master: &str, leaders: &mut Vec<JoinHandle<()>>) {
     let random = |max| world.lock().random.u64(0..max);
     let replica = world.lock().group().servers[1].address.clone();

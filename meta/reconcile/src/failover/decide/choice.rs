@@ -230,7 +230,8 @@ impl<'a> Election<'a> {
         (one.sound().is_ok(), followers.count())
     }
 
-    /// The replicas that may have confirmed a write which `best` lacks, if they are enough for that.
+    /// The replicas that may have confirmed a write which `best` lacks, if they are enough for
+    /// that.
     fn doubts(&self, best: &Observation) -> Vec<(&'a Candidate, Flaw)> {
         let doubt = |one: &'a Candidate| Some((one, one.may_have_more(best)?));
         let doubts: Vec<_> = self.candidates.iter().filter_map(doubt).collect();

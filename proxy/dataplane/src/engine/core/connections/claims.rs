@@ -11,8 +11,8 @@
 //!
 //! Sessions of other shards wait for the replies to claimed and sent writes, unless their own
 //! clients have left. Otherwise clients that write one key and close would queue up, a round trip
-//! each. If the keys of a sent write are unknown, they wait for its group. Sessions of other proxies
-//! wait in the same way, but only for writes that a barrier has held.
+//! each. If the keys of a sent write are unknown, they wait for its group. Sessions of other
+//! proxies wait in the same way, but only for writes that a barrier has held.
 //!
 //! A session waits only for earlier claims, so no wait is circular or endless.
 

@@ -1,8 +1,8 @@
 //! The [claims](super::claims) of a proxy's shards on writes that were unanswered when their
 //! clients left, because a retry may reach another shard.
 //!
-//! A retry may also reach another proxy, and a barrier releases the requests of all proxies at once.
-//! So the claims of writes that wait there are [exchanged](held_writes) through the leader.
+//! A retry may also reach another proxy, and a barrier releases the requests of all proxies at
+//! once. So the claims of writes that wait there are [exchanged](held_writes) through the leader.
 //!
 //! The table is usually empty. A shard then reads one counter per turn, and takes no lock.
 

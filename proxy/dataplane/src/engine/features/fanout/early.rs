@@ -3,7 +3,8 @@
 //! A round confirms only the writes that have run before its marker, and that marker comes on
 //! another connection. So ROLE follows the writes as a *probe*, and another ROLE precedes the
 //! marker. Both return the master's replication offset. If that of the probe is not higher, the
-//! writes were first. Otherwise they wait for the next round, like any write that has been answered.
+//! writes were first. Otherwise they wait for the next round, like any write that has been
+//! answered.
 
 use super::FanOuts;
 use crate::command::ids;
@@ -36,8 +37,8 @@ fn can_probe(core: &Core, source: &Backend) -> bool {
 }
 
 impl FanOuts {
-    /// Finds the connections that have got writes in this turn. Each gets a probe as soon as a round
-    /// can begin.
+    /// Finds the connections that have got writes in this turn. Each gets a probe as soon as a
+    /// round can begin.
     #[inline]
     pub(super) fn probe_writes(&mut self, core: &mut Core) {
         core.find_new_writes(&mut self.unprobed);

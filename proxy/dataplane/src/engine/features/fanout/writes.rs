@@ -3,9 +3,9 @@
 //! A master replies to a write before its replicas have it. The proxy holds such a reply back while
 //! the connection continues: later requests are answered, and their replies wait only for the order
 //! within their session. One marker write and one WAIT cover all writes that were answered before
-//! ([`super::acks`]), and usually those that were only sent ([`super::early`]). Once enough replicas
-//! have the marker, they have all earlier writes, and the replies are passed on. To the rest of the
-//! engine this looks like a slower server.
+//! ([`super::acks`]), and usually those that were only sent ([`super::early`]). Once enough
+//! replicas have the marker, they have all earlier writes, and the replies are passed on. To the
+//! rest of the engine this looks like a slower server.
 //!
 //! A topology that needs fewer replicas also applies to the replies that are held back. So they go
 //! on when a dead replica has left its group's in-sync set.
