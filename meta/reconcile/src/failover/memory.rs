@@ -72,7 +72,7 @@ pub(crate) struct ServerMemory {
     pub(crate) protected: Option<(String, Option<Instant>)>,
     /// Since when it has been a master, although it is a replica in the state.
     pub(crate) promoted: Option<Instant>,
-    /// The lowest tick in the newest snapshot that it wrote as a master; 0 if that is unknown.
+    /// The lowest tick in the newest snapshot that it wrote; 0 if that is unknown.
     pub(crate) saved_tick: u64,
 }
 
@@ -192,7 +192,7 @@ impl Memory {
             let is_master = polled.is_master();
             server.promoted = is_master.then(|| server.promoted.unwrap_or(facts.now));
             if polled.is_linked() {
-                server.saved_tick = 0;
+                server.saved_tick = saved_tick(polled, polled.tick);
             }
         }
     }

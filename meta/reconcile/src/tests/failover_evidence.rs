@@ -162,6 +162,31 @@ async fn a_snapshot_that_is_older_than_the_masters_last_one_is_kept() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "runs in make test-full"]
+async fn a_replica_that_starts_as_a_master_from_an_older_snapshot_than_its_last_is_kept() {
+    let (master, mut replica) = (saving_redis(), saving_redis());
+    if !master.client().run("INFO persistence").text().contains("rdb_saves:") {
+        return codis_testbed::not_applicable("the server does not count its snapshots");
+    }
+    let (_meta, drive) = group(&master, &replica).await;
+    write(&master, &replica);
+    until("it has a tick", async || number_at(&replica, TICK_KEY) > 0).await;
+    let backup = replica.snapshot();
+    assert_eq!(master.client().run("SET key:0 damaged"), Value::ok());
+    let backed_up = number_at(&master, TICK_KEY);
+    until("time has passed", async || number_at(&replica, TICK_KEY) > backed_up + 8).await;
+    let _ = replica.snapshot();
+    drive.ask_all().await.expect("it leads");
+    let saved = number_at(&master, TICK_KEY);
+    until("the leader has seen it", async || number_at(&master, TICK_KEY) > saved + 1).await;
+    replica.restart_with(Some(&backup));
+    reports(&drive, "It may have the only copy").await;
+    let reported = number_at(&master, TICK_KEY);
+    until("time has passed", async || number_at(&master, TICK_KEY) > reported + 2).await;
+    assert_eq!(replica.client().run("GET key:0").text(), "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in make test-full"]
 async fn a_snapshot_from_before_a_move_is_kept_only_if_the_group_has_lost_its_own_keys() {
     for is_flushed in [false, true] {
         let (mut master, replica, target) = (saving_redis(), redis(), redis());

@@ -12,6 +12,7 @@ use codis_conventions::shell::word;
 use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 
+use super::lineage::has_sync_file;
 use super::{Inputs, links};
 use crate::failover::act::Action;
 use crate::failover::gate::{self, Return, Snapshot};
@@ -96,11 +97,14 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
 
 /// Syncs a server that follows `whom`, if it has no data of its own.
 fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Action>> {
-    let Inputs { group, facts, .. } = inputs;
+    let Inputs { group, memory, facts } = inputs;
     let Ok(seen) = facts.server(&server.address)? else { return Ok(Vec::new()) };
     let Ok(master) = facts.server(&group.master.address)? else { return Ok(Vec::new()) };
+    // It has saved newer data since, so someone has put this snapshot there.
+    let saved_tick = memory.server(&server.address).saved_tick;
+    let is_restored = seen.is_master() && (1..saved_tick).contains(&seen.tick);
+    let superseded = gate::superseded(group, server, seen, master).filter(|_| !is_restored);
     // The poll may be older than a sync that has just ended.
-    let superseded = gate::superseded(group, server, seen, master);
     let follows = seen.is_linked_to(master) && !facts.is_misdirected(group, seen);
     let (address, id) = (&server.address, group.id);
     let about = About::Unsynced(address.clone());
@@ -170,6 +174,7 @@ fn take_back(
     let snapshot = Snapshot {
         saved_tick: memory.server(address).saved_tick,
         moved_keys: if has_more_keys { facts.moved_keys(group, address)? } else { 0 },
+        is_of_sync: has_sync_file(server, seen, master),
     };
     let Some(back) = gate::returned(group, (address, deposed), (seen, master), snapshot) else {
         return Ok(actions);
