@@ -14,6 +14,8 @@ mod fence;
 mod fixture;
 mod in_sync;
 mod model;
+mod model_calls;
+mod model_defects;
 mod model_faults;
 mod model_history;
 mod model_member;
