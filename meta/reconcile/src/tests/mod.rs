@@ -31,6 +31,7 @@ mod moves_fixture;
 mod moves_returned;
 mod moves_snapshots;
 mod promotion;
+mod restores;
 mod shutdown;
 mod simulation;
 mod slow_servers;

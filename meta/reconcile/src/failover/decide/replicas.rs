@@ -15,8 +15,8 @@ use codis_proto::meta::v1 as pb;
 use super::lineage::has_sync_file;
 use super::{Inputs, links};
 use crate::failover::act::Action;
-use crate::failover::gate::{self, Return, Snapshot};
-use crate::failover::memory::is_within;
+use crate::failover::gate::{self, Extra, Return, Snapshot};
+use crate::failover::memory::{elapsed, is_within};
 use crate::failover::observe::Decided;
 use crate::leader::problems::About;
 use crate::redis::commands::host_and_port;
@@ -32,6 +32,10 @@ const RETRY_EVERY: Duration = Duration::from_secs(5);
 /// How long a sentinel may take to announce a replica that it has promoted. It asks servers for
 /// their role every second in a failover, and every ten otherwise.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(15);
+
+/// For how long a server that has started from its last snapshot is kept. With Redis's default save
+/// points, the server itself would replace that file after this time.
+const KEPT_BRIEFLY: Duration = Duration::from_mins(5);
 
 /// The maintenance that is due.
 pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
@@ -58,6 +62,7 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
             _ if backs_off => Vec::new(),
             (Some(deposed), _)
                 if deposed.kept
+                    && elapsed(remembered.kept_briefly, facts.now) < KEPT_BRIEFLY
                     && !is_linked
                     && polled.is_none_or(|it| it.keys_of_clients() > 0) =>
             {
@@ -171,8 +176,10 @@ fn take_back(
         return Ok(actions);
     }
     let has_more_keys = seen.is_master() && seen.keys_of_clients() > master.keys_of_clients();
+    let remembered = memory.server(address);
     let snapshot = Snapshot {
-        saved_tick: memory.server(address).saved_tick,
+        is_unclaimed: elapsed(remembered.kept_briefly, facts.now) >= KEPT_BRIEFLY,
+        saved_tick: remembered.saved_tick,
         moved_keys: if has_more_keys { facts.moved_keys(group, address)? } else { 0 },
         is_of_sync: has_sync_file(server, seen, master),
     };
@@ -180,7 +187,7 @@ fn take_back(
         return Ok(actions);
     };
     let Return { extra, superseded } = back;
-    if deposed.kept && superseded.is_none() {
+    if deposed.kept && superseded.is_none() && !snapshot.is_unclaimed {
         return Ok(actions);
     }
     let has = extra.map(|extra| extra.describe(deposed, facts.unix_ms));
@@ -188,7 +195,13 @@ fn take_back(
     let log =
         format!("{address} of group {} is back after a change of master, with {has}", group.id);
     let then = superseded.map(Action::Sync).unwrap_or_else(|| {
-        let why = why_kept((group.id, group.keep_diverged), (address, seen), &has);
+        let why = match extra {
+            Some(Extra::LastSnapshot { keys }) if !group.keep_diverged => {
+                let (minutes, quoted) = (KEPT_BRIEFLY.as_secs() / 60, word(address));
+                reason!(KeptBriefly { minutes, keys, group: group.id, quoted })
+            }
+            _ => why_kept((group.id, group.keep_diverged), (address, seen), &has),
+        };
         Action::Keep { address: address.clone(), why }
     });
     let then = vec![Action::Log(log), then];

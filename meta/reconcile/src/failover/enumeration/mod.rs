@@ -178,7 +178,7 @@ impl Case {
                 }
                 Err(question) => panic!("{question:?}"),
             };
-            let snapshot = Snapshot::default();
+            let snapshot = Snapshot { is_unclaimed: true, ..Snapshot::default() };
             let back = gate::returned(&group, (address, deposed), (&back, &master), snapshot);
             back.expect("it has its data").superseded.is_none()
         };

@@ -15,6 +15,9 @@ use crate::server::recency::Recency;
 /// can take that much from an append-only file. A server that lacks more is kept.
 const WRITEBACK_S: u64 = 35;
 
+/// A smaller difference between the keys of two servers is no sign that one has missed a flush.
+const FLUSHED_KEYS_MIN: u64 = 100;
+
 /// Data that only a replaced master has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extra {
@@ -26,8 +29,10 @@ pub(crate) enum Extra {
     Unknown,
     /// It was restarted from its own last file, which its successor has overtaken.
     Older { keys: u64 },
-    /// The same, but nothing shows that the file is its own last one, so an operator may have put
-    /// it there. Or it has a tenth more keys than its successor, besides those that have moved.
+    /// The same, but an operator who goes back to the last snapshot leaves just such a file.
+    LastSnapshot { keys: u64 },
+    /// Nothing shows that the file is its own last one, so an operator may have put it there. Or it
+    /// has many more keys than its successor, besides those that have moved.
     Restored { keys: u64, successor: u64 },
     /// It was restarted with data that does not come from its group, as far as can be told.
     Foreign { keys: u64 },
@@ -42,15 +47,15 @@ pub(crate) struct Snapshot {
     pub(crate) moved_keys: u64,
     /// It is the file of a sync, in a group without persistence.
     pub(crate) is_of_sync: bool,
+    /// Operators have had the time to claim it, and have not done so.
+    pub(crate) is_unclaimed: bool,
 }
 
 impl Snapshot {
     /// Whether a server that ended at `last_tick` has started from the file that a crash leaves.
     fn is_left_by_crash(self, seen: &Observation, last_tick: u64) -> bool {
         let oldest = match self.saved_tick {
-            _ if seen.info.persistence.has_aof == Some(true) => {
-                Some(last_tick.saturating_sub(WRITEBACK_S))
-            }
+            _ if seen.has_aof() => Some(last_tick.saturating_sub(WRITEBACK_S)),
             _ if !seen.may_persist() => None,
             0 => seen.settings.save_interval_s().map(|it| last_tick.saturating_sub(it)),
             tick => Some(tick),
@@ -107,7 +112,11 @@ pub(super) fn extra(
     snapshot: Snapshot,
 ) -> Option<Extra> {
     let (keys, successor) = (seen.keys_of_clients(), master.keys_of_clients());
-    let has_more_keys = keys.saturating_sub(snapshot.moved_keys) > successor + successor / 10;
+    let own_keys = keys.saturating_sub(snapshot.moved_keys);
+    let has_more_keys = own_keys > successor + successor / 10;
+    // An operator undoes a flush by cutting it out of the append-only file, whose tick stays.
+    let has_missed_flush = !seen.is_admitted && own_keys >= 2 * successor + FLUSHED_KEYS_MIN;
+    let may_be_claimed = !(snapshot.is_unclaimed || snapshot.is_of_sync || seen.has_aof());
     // Its own snapshot would name a history of the group. An append-only file names none.
     let may_be_own = seen.group != 0
         || has_started_empty(seen)
@@ -116,6 +125,7 @@ pub(super) fn extra(
         Some(bytes) if bytes > 0 => Some(Extra::Writes(bytes)),
         // The process that was the master has nothing but the common history.
         Some(_) if seen.is_admitted => None,
+        None if has_missed_flush => Some(Extra::Restored { keys, successor }),
         None if seen.tick >= deposed.tick.max(1) => Some(Extra::Unknown),
         _ if keys == 0 => None,
         _ if has_more_keys => Some(Extra::Restored { keys, successor }),
@@ -123,8 +133,11 @@ pub(super) fn extra(
         None if seen.has_lost_tick() => Some(Extra::Foreign { keys }),
         // It has just what its successor has begun with.
         Some(0) => Some(Extra::Older { keys }),
-        _ if snapshot.is_left_by_crash(seen, deposed.tick) => Some(Extra::Older { keys }),
-        _ => Some(Extra::Restored { keys, successor }),
+        _ if !snapshot.is_left_by_crash(seen, deposed.tick) => {
+            Some(Extra::Restored { keys, successor })
+        }
+        _ if may_be_claimed => Some(Extra::LastSnapshot { keys }),
+        _ => Some(Extra::Older { keys }),
     }
 }
 
@@ -132,11 +145,7 @@ impl Extra {
     /// Whether the server is left alone until an operator decides. The writes of a failover's last
     /// moment are lost as in Redis itself, unless `failover_keep_diverged` is set.
     pub(super) fn is_kept(self, keep_diverged: bool) -> bool {
-        keep_diverged
-            || matches!(
-                self,
-                Extra::Unreplicated(_) | Extra::Restored { .. } | Extra::Foreign { .. }
-            )
+        keep_diverged || !matches!(self, Extra::Writes(_) | Extra::Unknown | Extra::Older { .. })
     }
 
     /// As part of a sentence. Proxies that were cut off with the server may have written until now.
@@ -149,7 +158,7 @@ impl Extra {
             Extra::Unreplicated(None) => reason!(LostPerhaps {}),
             Extra::Writes(bytes) => reason!(ExtraBytes { bytes, seconds }),
             Extra::Unknown => reason!(ExtraUnknown { seconds }),
-            Extra::Older { keys } => reason!(OlderKeys { keys }),
+            Extra::Older { keys } | Extra::LastSnapshot { keys } => reason!(OlderKeys { keys }),
             Extra::Restored { keys, successor } => reason!(RestoredKeys { keys, successor }),
             Extra::Foreign { keys } => reason!(KeysOfUnknownOrigin { keys }),
         }
@@ -174,7 +183,7 @@ mod tests {
              db0:keys=10",
         );
         let deposed = pb::Deposed { tick: 50, ..pb::Deposed::default() };
-        let older = |keys| Some(Extra::Older { keys });
+        let last = |keys| Some(Extra::LastSnapshot { keys });
         let restored = |keys| Some(Extra::Restored { keys, successor: 10 });
         let running = |seen| Observation { is_admitted: true, ..seen };
         let cache = "master_replid:other db0:keys=5 maxmemory_policy:allkeys-lfu";
@@ -191,7 +200,9 @@ mod tests {
             (seen(0, cache), Some(Extra::Unknown), false),
             (seen(0, &format!("{cache} aof_enabled:0")), Some(Extra::Foreign { keys: 5 }), true),
             (seen(0, "master_replid:other db0:keys=5"), Some(Extra::Foreign { keys: 5 }), true),
-            (seen(20, "master_replid:other db0:keys=11"), older(11), false),
+            (seen(20, "master_replid:other db0:keys=11"), last(11), true),
+            (seen(50, "master_replid:other db0:keys=119"), Some(Extra::Unknown), false),
+            (seen(50, "master_replid:other db0:keys=120"), restored(120), true),
             (seen(20, "master_replid:other db0:keys=12"), restored(12), true),
             (seen(19, "master_replid:other db0:keys=10"), restored(10), true),
         ] {
@@ -274,7 +285,7 @@ mod tests {
         ] {
             let mut old = seen(tick, &format!("db0:keys=10 {fields}"));
             save.into_iter().for_each(|points| old.settings.add("save", points));
-            let snapshot = Snapshot { saved_tick, moved_keys: 0, is_of_sync };
+            let snapshot = Snapshot { saved_tick, moved_keys: 0, is_of_sync, is_unclaimed: true };
             let found = extra(&old, &successor, &deposed, snapshot);
             assert_eq!(
                 found.map(|it| it.is_kept(false)),
@@ -293,10 +304,10 @@ mod tests {
                 &old,
                 &successor,
                 &deposed,
-                Snapshot { saved_tick: 20, moved_keys, is_of_sync: false },
+                Snapshot { saved_tick: 20, moved_keys, ..Snapshot::default() },
             )
         };
-        assert_eq!(found(90), Some(Extra::Older { keys: 200 }));
+        assert_eq!(found(90), Some(Extra::LastSnapshot { keys: 200 }));
         assert_eq!(found(89), Some(Extra::Restored { keys: 200, successor: 100 }));
     }
 
