@@ -161,7 +161,8 @@ move_and_promote() {
     promote 2
 }
 
-# Kills a master. The clients of its slots get errors.
+# crash WHEN [WRITE_ACKS]: kills a master. The clients of its slots get errors. The old release
+# needs a number as `write_acks` to lose nothing.
 crash() {
     local master
     printf '%-72s' "a master is killed $1"
@@ -169,14 +170,14 @@ crash() {
     # The leader needs a moment to see that the replica keeps up.
     sleep 3
     master=$(server_of 1 0)
-    admin config set write_acks=1
+    admin config set "write_acks=${2:-1}"
     check step "7701 7702" --ignore-reads
     stop "server$master" KILL || true
     await status_has ".groups.groups[0].servers[0].addr != \"$host:$master\""
     server "$master"
     follows 1
     verdict step '.operations > 0'
-    admin config set write_acks=0
+    admin config set "write_acks=${2:-0}"
 }
 
 # The new member takes over a move that the old leader has begun.
@@ -254,7 +255,7 @@ step "all members are upgraded" "7701 7702" all_members
 step "the first proxy is upgraded, goes back, and is upgraded again" 7702 first_proxy
 step "the last proxy is upgraded" 7701 last_proxy
 step "the new release moves slots and promotes" "7701 7702" move_and_promote 900
-crash "after the upgrade"
+crash "after the upgrade" auto
 
 printf '%-72s' "the whole run"
 verdict whole '.operations > 0'

@@ -399,6 +399,14 @@ fn proxies_and_replicas_leave_a_master_that_still_runs_when_its_name_has_moved()
         let clients = old.client().run("CLIENT LIST").text();
         clients.lines().count() == 1
     });
+    eventually("the copy is kept, or is the master", || {
+        let is_kept = named.cluster.admin.run("status").contains("it is kept for 5 minutes");
+        if is_kept {
+            named.cluster.admin.run(&format!("group sync --addr {} --confirm", name(0)));
+        }
+        let [copy, other] = [0, 1].map(|it| info(&named.servers[it], "master_replid"));
+        is_kept || copy == other
+    });
     named.until_it_replicates();
     named.expect("first");
     named.write("late");

@@ -22,6 +22,7 @@ fn replicated() -> Bed {
 
 /// An iteration in which every call uses another connection and proxy.
 struct Walk {
+    /// The words before the cursor.
     command: String,
     cursor: u64,
     found: BTreeSet<String>,
@@ -36,13 +37,14 @@ impl Walk {
     fn until(&mut self, pool: &mut [Client], enough: usize) {
         for call in 0.. {
             let line = format!("{} {} COUNT 50", self.command, self.cursor);
+            let is_plain = line[1..].starts_with("SCAN");
             let client = &mut pool[call % pool.len()];
             let page = match call % 3 {
                 0 => client.pipeline(&["MULTI", &line, "EXEC"])[2].items()[0].clone(),
                 _ => client.run(&line),
             };
             self.cursor = page.items()[0].text().parse().expect("a cursor");
-            assert!(self.cursor < 1 << 31 && call < 1000, "{line}");
+            assert!((self.cursor < 1 << 31 || !is_plain) && call < 1000, "{line}");
             let elements = page.items()[1].items().iter().map(Value::text);
             self.found.extend(elements.filter(|it| it.starts_with('e')));
             if self.cursor == 0 || self.found.len() >= enough {
@@ -65,7 +67,13 @@ fn walks_and_waits_survive_a_promotion_and_a_move() {
     pool[0].run(&format!("ZADD {sorted}{}", each(" # e#")));
     let promote = format!("group promote --gid 1 --addr {}", bed.servers[0][1].address());
     for change in [&promote, "slots migrate --beg 0 --end 3 --gid 2 --wait --confirm"] {
-        let commands = [format!("HSCAN {hash}"), format!("SSCAN {set}"), format!("ZSCAN {sorted}")];
+        let commands = [
+            format!("HSCAN {hash}"),
+            format!("SSCAN {set}"),
+            format!("ZSCAN {sorted}"),
+            format!("EVAL return(redis.call([[hscan]],KEYS[1],ARGV[1],[[count]],50)) 1 {hash}"),
+            format!("EVAL return(redis.call(ARGV[1],KEYS[1],ARGV[2]+0)) 1 {set} sscan"),
+        ];
         let mut walks = commands.map(Walk::new);
         walks.iter_mut().for_each(|walk| walk.until(&mut pool, ELEMENTS / 2));
         let [mut before, mut during] = [0, 1].map(|proxy| bed.proxies[proxy].client());
@@ -86,6 +94,30 @@ fn walks_and_waits_survive_a_promotion_and_a_move() {
 }
 
 #[test]
+fn a_script_and_its_client_continue_each_others_cursors() {
+    let bed = Bed::start(1);
+    let (mut client, hash) = (bed.proxies[0].client(), key_of(1));
+    let fields: String = (0..ELEMENTS).map(|n| format!(" e{n} 1")).collect();
+    client.run(&format!("HSET {hash}{fields}"));
+    let whole = "local cursor, count = 0, 0 repeat \
+                 local page = redis.call('HSCAN', KEYS[1], cursor) \
+                 cursor, count = tonumber(page[1]), count + #page[2] / 2 until cursor == 0 \
+                 return count";
+    assert_eq!(client.call(&["EVAL", whole, "1", &hash]), Value::Integer(ELEMENTS as i64));
+    let one = "return redis.call('HSCAN', KEYS[1], ARGV[1])";
+    let (mut cursor, mut count) = ("0".to_owned(), 0);
+    let ended = (0..ELEMENTS).any(|call| {
+        let page = match call % 2 {
+            0 => client.call(&["EVAL", one, "1", &hash, &cursor]),
+            _ => client.call(&["HSCAN", &hash, &cursor]),
+        };
+        (cursor, count) = (page.items()[0].text(), count + page.items()[1].items().len() / 2);
+        cursor == "0"
+    });
+    assert_eq!((ended, count), (true, ELEMENTS));
+}
+
+#[test]
 fn a_walk_ends_although_only_some_of_its_calls_may_read_from_a_replica() {
     let bed = replicated();
     let (mut pool, hash) = (bed.clients(), key_of(1));
@@ -102,6 +134,10 @@ fn a_walk_ends_although_only_some_of_its_calls_may_read_from_a_replica() {
     });
     // Its calls in transactions go to the master.
     let mut walk = Walk::new(format!("HSCAN {hash}"));
+    walk.until(&mut pool, usize::MAX);
+    assert_eq!(walk.found.len(), ELEMENTS);
+    let script = "return(redis.call([[hscan]],KEYS[1],ARGV[1],[[count]],50))";
+    let mut walk = Walk::new(format!("EVAL_RO {script} 1 {hash}"));
     walk.until(&mut pool, usize::MAX);
     assert_eq!(walk.found.len(), ELEMENTS);
 }

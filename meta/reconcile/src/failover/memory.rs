@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use codis_problems::{Reason, reasons};
 use tokio::time::Instant;
 
 use super::decide::lineage::{Last, first_tick, saved_tick};
@@ -72,8 +73,10 @@ pub(crate) struct ServerMemory {
     pub(crate) protected: Option<(String, Option<Instant>)>,
     /// Since when it has been a master, although it is a replica in the state.
     pub(crate) promoted: Option<Instant>,
-    /// The lowest tick in the newest snapshot that it wrote as a master; 0 if that is unknown.
+    /// The lowest tick in the newest snapshot that it wrote; 0 if that is unknown.
     pub(crate) saved_tick: u64,
+    /// Since when it has answered while it is kept for a limited time.
+    pub(crate) kept_briefly: Option<Instant>,
 }
 
 /// Something to remember from a decision or an action.
@@ -185,14 +188,18 @@ impl Memory {
             // Its sync has failed only because of its name.
             server.synced.take_if(|_| facts.found_at(&replica.address).is_some());
             let Some(polled) = facts.polled(&replica.address) else {
+                server.kept_briefly = None;
                 // When it answers again, it counts as repaired.
                 server.synced.iter_mut().for_each(|(_, run_id)| run_id.clear());
                 continue;
             };
             let is_master = polled.is_master();
             server.promoted = is_master.then(|| server.promoted.unwrap_or(facts.now));
+            let why = replica.sync_failure_code.clone().map(Reason::from);
+            let is_brief = why.is_some_and(|it| it.is(reasons::Code::KeptBriefly));
+            server.kept_briefly = is_brief.then(|| server.kept_briefly.unwrap_or(facts.now));
             if polled.is_linked() {
-                server.saved_tick = 0;
+                server.saved_tick = saved_tick(polled, polled.tick);
             }
         }
     }

@@ -9,9 +9,12 @@ use tokio::time::Instant;
 
 use super::group::Group;
 
-/// How long a replica may take to acknowledge an offset. Unless a write waits for it, it does so
-/// once a second.
+/// How long a replica may take to acknowledge an offset, besides its round trip to the master.
+/// Unless a write waits for it, it does so once a second.
 const LATE: Duration = Duration::from_millis(1300);
+
+/// No distance explains a longer round trip.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(700);
 
 /// The time between two checks counts up to this. A longer pause is not the fault of a replica.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -37,6 +40,8 @@ pub(crate) struct Pace {
     acknowledged: Option<u64>,
     /// An offset that it has yet to acknowledge, and for how long.
     owed: Option<(u64, Duration)>,
+    /// Its round trip to the master is at most this long.
+    round_trip: Duration,
     /// It lags by less than two checks.
     pub(crate) is_close: bool,
     /// When it has last left the set, and how often it had left before.
@@ -46,7 +51,8 @@ pub(crate) struct Pace {
 impl Pace {
     /// Whether it has a link, and acknowledges writes in time.
     pub(crate) fn keeps_up(&self) -> bool {
-        self.acknowledged.is_some() && self.owed.is_none_or(|(_, time)| time < LATE)
+        let is_in_time = |(_, time)| time < LATE + self.round_trip;
+        self.acknowledged.is_some() && self.owed.is_none_or(is_in_time)
     }
 
     /// Whether it has left the set too often to join again yet. Each time may have paused writes.
@@ -62,11 +68,13 @@ impl Paces {
     }
 
     /// Records a check. `listed` has the names and acknowledged offsets of the master's replicas.
+    /// `round_trip` is that from the leader to a server.
     pub(crate) fn note(
         &mut self,
         group: &Group,
         now: Instant,
         (offset, mut listed): (u64, Vec<(String, u64)>),
+        round_trip: impl Fn(&str) -> Duration,
     ) {
         // A restarted master may begin at a lower offset.
         let last = self.last.filter(|(_, [.., newest])| *newest <= offset);
@@ -87,6 +95,8 @@ impl Paces {
             };
             let pace = self.replicas.entry(server.address.clone()).or_default();
             pace.acknowledged = place.map(|place| listed.remove(place).1);
+            let by_leader = round_trip(&group.master.address) + round_trip(&server.address);
+            pace.round_trip = by_leader.min(ROUND_TRIP_MAX);
             let lacks = |offset: u64| pace.acknowledged < Some(offset);
             pace.owed = match pace.owed.filter(|(owed, _)| lacks(*owed) && *owed <= offset) {
                 Some((owed, time)) => Some((owed, time + pause)),
@@ -113,6 +123,16 @@ mod tests {
     /// The paces of the replica `r:1` at checks with these pauses, while the master's offset rises
     /// by 100 each time. `acknowledged` gets the number of the check.
     fn paces(pauses: &[Duration], acknowledged: impl Fn(u64) -> Option<u64>) -> Vec<Pace> {
+        paces_at(Duration::ZERO, pauses, acknowledged)
+    }
+
+    /// The same, with this round trip from the leader to the replica.
+    fn paces_at(
+        far: Duration,
+        pauses: &[Duration],
+        acknowledged: impl Fn(u64) -> Option<u64>,
+    ) -> Vec<Pace> {
+        let round_trip = |address: &str| if address == "r:1" { far } else { Duration::ZERO };
         let replica =
             pb::Server { address: "r:1".into(), listed_as: "r:1".into(), ..Default::default() };
         let group = Group { replicas: vec![replica], ..Group::default() };
@@ -121,7 +141,7 @@ mod tests {
             now += *pause;
             let own = acknowledged(number).map(|offset| ("r:1".to_owned(), offset));
             let listed = own.into_iter().chain([("outside:1".to_owned(), u64::MAX)]).collect();
-            paces.note(&group, now, (100 * number, listed));
+            paces.note(&group, now, (100 * number, listed), round_trip);
             paces.of("r:1")
         };
         (1..).zip(pauses).map(check).collect()
@@ -142,6 +162,15 @@ mod tests {
         assert_eq!(first_late(&paces(&checks, slow)), Some(4));
         assert!(paces(&checks, slow).iter().all(|pace| !pace.is_close));
         assert!(paces(&checks, each_second).iter().any(|pace| pace.is_close));
+    }
+
+    #[test]
+    fn a_distant_replica_gets_its_round_trip_on_top() {
+        let (checks, far) = ([CHECK; 30], Duration::from_millis(200));
+        let late = |number: u64| Some(100 * number.saturating_sub(5));
+        assert_eq!(first_late(&paces(&checks, late)), Some(4));
+        assert_eq!(first_late(&paces_at(far, &checks, late)), None);
+        assert_eq!(first_late(&paces_at(100 * far, &checks, |_| Some(0))), Some(6));
     }
 
     #[test]

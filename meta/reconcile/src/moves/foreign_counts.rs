@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use codis_conventions::reserved::{COPY_KEY, MARK_KEY};
 
-use codis_client::{Request, Value, request};
+use codis_client::{Request, request};
 
 /// The field for keys that moves have left behind. Copies are counted under the number of their
 /// source group.
@@ -104,13 +104,18 @@ impl ForeignCounts {
         self.databases.get(&database).is_some_and(|count| count.told.is_some())
     }
 
-    /// Subtracts the keys that were removed, one answer per database.
-    pub(super) fn removed(&mut self, databases: &[u32], answers: &[Value]) {
-        for (database, answer) in databases.iter().zip(answers) {
-            if let Value::Integer(keys) = answer {
-                self.add(*database, -keys);
-            }
+    /// These UNLINK requests, followed by the updates that subtract their keys. So the server's
+    /// count falls together with its keys. A key that has expired meanwhile is gone too.
+    pub(super) fn with_removals(
+        &mut self,
+        mut removals: Vec<(u32, Request)>,
+        now: Duration,
+    ) -> Vec<(u32, Request)> {
+        for (database, unlink) in &removals {
+            self.add(*database, 1 - unlink.len() as i64);
         }
+        removals.extend(self.tell(now));
+        removals
     }
 
     /// The databases that have a count, with the number of keys.
@@ -181,6 +186,13 @@ mod tests {
     use codis_testbed::{Redis, Value as Reply};
 
     use super::*;
+
+    #[test]
+    fn a_count_falls_in_the_batch_that_removes_its_keys() {
+        let unlink = (3, request(&["UNLINK", "a", "b"]));
+        let batch = ForeignCounts::left().with_removals(vec![unlink.clone()], Duration::ZERO);
+        assert_eq!(batch[..2], [unlink, (3, request(&["HINCRBY", COPY_KEY, LEFT, "-2"]))]);
+    }
 
     #[test]
     fn a_count_is_written_when_it_changes_and_kept_while_it_does_not() {

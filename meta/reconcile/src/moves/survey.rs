@@ -238,11 +238,10 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
         loop {
             let groups = [plan.source.group, target.group];
             let (inside, rules) = self.enter_while(moment, groups, still.clone()).await?;
-            let databases: Vec<u32> = removals.iter().map(|(database, _)| *database).collect();
-            let (count, requests) = (rules.scan_count(SCAN_COUNT), std::mem::take(&mut removals));
+            let (count, removes) = (rules.scan_count(SCAN_COUNT), !removals.is_empty());
+            let requests = left.with_removals(std::mem::take(&mut removals), self.net.now());
             let (answers, page) = walk.next_of(count, &mut link, requests).await?;
-            left.removed(&databases, &answers);
-            if let Some(Value::Error(why)) = answers.first() {
+            if let Some(Value::Error(why)) = answers.first().filter(|_| removes) {
                 return Err(link.refused("UNLINK", why));
             }
             let Some(page) = page else { break };
@@ -252,7 +251,6 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 self.net.sleep(rules.scan_pause()).await;
             }
         }
-        link.ask(left.tell(self.net.now()), CALL_MAX).await?;
         self.note_cleared((plan.source.group, target.group), &link.run_id);
         Ok(misplaced)
     }

@@ -96,15 +96,8 @@ impl Sweep {
         })
     }
 
-    /// Reads the answers to removals, which come before any others.
-    fn count<C: Connection>(
-        &mut self,
-        link: &Link<C>,
-        databases: &[u32],
-        answers: &[Value],
-    ) -> Result<(), Trouble> {
-        let answers = &answers[..databases.len()];
-        self.left.removed(databases, answers);
+    /// Reads the answers to removals.
+    fn count<C: Connection>(&mut self, link: &Link<C>, answers: &[Value]) -> Result<(), Trouble> {
         for answer in answers {
             match answer {
                 Value::Error(why) => return Err(link.refused("UNLINK", why)),
@@ -281,14 +274,12 @@ impl<M: Member, S: Servers, N: Net> Mover<'_, M, S, N> {
                 if !is_valid.await? {
                     return Err(Trouble::Stale);
                 }
-                let mut requests = std::mem::take(&mut sweep.removals);
-                let databases: Vec<u32> = requests.iter().map(|(database, _)| *database).collect();
-                let sent = self.net.now();
-                requests.extend(sweep.left.tell(sent));
+                let (removals, sent) = (sweep.removals.len(), self.net.now());
+                let requests = sweep.left.with_removals(std::mem::take(&mut sweep.removals), sent);
                 let count = rules.scan_count(pace.count);
                 let (answers, page) = sweep.walk.next_of(count, &mut link, requests).await?;
                 let pause = pace.after((sent, self.net.now()), rules.scan_pause());
-                sweep.count(&link, &databases, &answers)?;
+                sweep.count(&link, &answers[..removals])?;
                 let Some(Page { database, mut keys }) = page else {
                     // No copy to this group begins before this has ended, so its mark is safe.
                     self.end_sweep(plan, &mut sweep, &mut link).await?;

@@ -90,6 +90,13 @@ impl Settings {
         self.save_points.as_ref().map(|points| points != EMPTY)
     }
 
+    /// After how many seconds it begins a snapshot at the latest, if each second has a write.
+    pub(crate) fn save_interval_s(&self) -> Option<u64> {
+        let words = self.save_points.as_ref()?.split_whitespace();
+        let numbers: Vec<u64> = words.map(str::parse).collect::<Result<_, _>>().ok()?;
+        numbers.as_chunks().0.iter().map(|[seconds, changes]| *seconds.max(changes)).min()
+    }
+
     pub(crate) fn announced_host(&self) -> Option<&str> {
         self.announced.as_deref().filter(|host| *host != EMPTY)
     }

@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use pb::command::Change;
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, Shared, World};
+use super::model::{Shared, World};
+use super::model_defects::Broken;
 use super::model_faults::{
     End, PACE_SHORT, Plan, SERVERS, STORM_SHORT, TROUBLES, Trouble, change_leader, is_whole, rest,
     run,

@@ -6,7 +6,7 @@ use codis_proto::meta::v1 as pb;
 use codis_testbed::{Redis, RedisOptions, Value, release_for};
 use pb::command::Change;
 
-use super::failover_servers::{group, is_replaced, whole, write};
+use super::failover_servers::{group, is_replaced, sync_after_crash, whole, write};
 use super::fixture::{Meta, missing, number_at, redis, replicate, saving_redis, until};
 use super::moves_fixture::{at_rest, fill, meta_of, queue};
 use crate::Operations;
@@ -162,6 +162,61 @@ async fn a_snapshot_that_is_older_than_the_masters_last_one_is_kept() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "runs in make test-full"]
+async fn a_restored_master_that_restarts_is_not_replaced_by_the_server_that_was_given_up() {
+    let (mut master, replica) = (redis(), redis());
+    let (meta, _drive) = group(&master, &replica).await;
+    write(&master, &replica);
+    until("it has a tick", async || number_at(&master, TICK_KEY) > 0).await;
+    let backup = master.snapshot();
+    assert_eq!(master.client().run("SET key:0 damaged"), Value::ok());
+    let saved = number_at(&master, TICK_KEY);
+    until("the replica is newer", async || number_at(&replica, TICK_KEY) > saved + 3).await;
+    master.restart_with(Some(&backup));
+    let is_kept = async |server: &Redis| {
+        let other = meta.group_1().await.servers.remove(1);
+        other.address == server.address() && other.deposed.is_some_and(|it| it.kept)
+    };
+    until("it is kept", async || is_kept(&master).await).await;
+    let forced = pb::GroupFailover { group: 1, target: master.address(), ..Default::default() };
+    meta.ok(Change::GroupFailover(forced)).await;
+    until("the other one is kept", async || is_kept(&replica).await).await;
+    master.restart_with(Some(&backup));
+    let servers = RedisServers::new(String::new());
+    until("it is admitted", async || {
+        servers.observe(&master.address()).await.is_ok_and(|it| it.is_admitted)
+    })
+    .await;
+    assert!(is_kept(&replica).await);
+    assert_eq!(master.client().run("GET key:0").text(), "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in make test-full"]
+async fn a_replica_that_starts_as_a_master_from_an_older_snapshot_than_its_last_is_kept() {
+    let (master, mut replica) = (saving_redis(), saving_redis());
+    if !master.client().run("INFO persistence").text().contains("rdb_saves:") {
+        return codis_testbed::not_applicable("the server does not count its snapshots");
+    }
+    let (_meta, drive) = group(&master, &replica).await;
+    write(&master, &replica);
+    until("it has a tick", async || number_at(&replica, TICK_KEY) > 0).await;
+    let backup = replica.snapshot();
+    assert_eq!(master.client().run("SET key:0 damaged"), Value::ok());
+    let backed_up = number_at(&master, TICK_KEY);
+    until("time has passed", async || number_at(&replica, TICK_KEY) > backed_up + 8).await;
+    let _ = replica.snapshot();
+    drive.ask_all().await.expect("it leads");
+    let saved = number_at(&master, TICK_KEY);
+    until("the leader has seen it", async || number_at(&master, TICK_KEY) > saved + 1).await;
+    replica.restart_with(Some(&backup));
+    reports(&drive, "It may have the only copy").await;
+    let reported = number_at(&master, TICK_KEY);
+    until("time has passed", async || number_at(&master, TICK_KEY) > reported + 2).await;
+    assert_eq!(replica.client().run("GET key:0").text(), "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in make test-full"]
 async fn a_snapshot_from_before_a_move_is_kept_only_if_the_group_has_lost_its_own_keys() {
     for is_flushed in [false, true] {
         let (mut master, replica, target) = (saving_redis(), redis(), redis());
@@ -183,10 +238,11 @@ async fn a_snapshot_from_before_a_move_is_kept_only_if_the_group_has_lost_its_ow
         master.restart_with(Some(&snapshot));
         if is_flushed {
             until("it is kept", async || {
-                meta.group_1().await.servers[1].deposed.as_ref().is_some_and(|it| it.kept)
+                meta.group_1().await.servers[1].sync_failure.contains("someone may have restored")
             })
             .await;
         } else {
+            sync_after_crash(&meta, &master).await;
             is_replaced(&meta, (&master, &replica), &[]).await;
         }
     }

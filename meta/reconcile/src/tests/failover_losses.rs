@@ -55,6 +55,24 @@ async fn a_replica_out_of_sync_waits_for_a_master_that_persists_whose_data_is_ke
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in make test-full"]
+async fn a_replica_out_of_sync_waits_for_a_master_that_was_told_to_follow_a_dead_server() {
+    let (master, replica) = (redis(), redis());
+    let (meta, drive) = group(&master, &replica).await;
+    until("its data is dated", async || number_at(&replica, TICK_KEY) > 1).await;
+    run_all(&replica, &["CONFIG SET masteruser nobody", "CLIENT KILL TYPE master"]);
+    let (keys, reached) = (write(&master, &master), number_at(&replica, TICK_KEY));
+    until("it lags", async || number_at(&master, TICK_KEY) > reached + 2).await;
+    let mut dead = redis();
+    dead.kill();
+    run_all(&master, &[&format!("REPLICAOF 127.0.0.1 {}", dead.port())]);
+    until("it waits", async || drive.problems().iter().any(|it| Code::FailoverWaits.is_of(it)))
+        .await;
+    assert_eq!(meta.group_1().await.servers[0].address, master.address());
+    assert_eq!(missing(&master, &keys), Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_power_cut_is_a_loss_also_if_a_replica_has_the_newer_snapshot() {
     let (mut master, mut replica) = (redis_with("--save 3600 1"), redis_with("--save 3600 1"));
     let (meta, drive) = group(&master, &replica).await;

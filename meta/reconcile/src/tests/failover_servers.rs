@@ -77,6 +77,15 @@ pub(super) async fn is_replaced(meta: &Meta, (old, new): (&Redis, &Redis), keys:
     assert_eq!(missing(old, keys), Vec::<String>::new());
 }
 
+/// Syncs a former master that the leader keeps for a few minutes.
+pub(super) async fn sync_after_crash(meta: &Meta, old: &Redis) {
+    until("it is kept", async || {
+        meta.group_1().await.servers[1].sync_failure.contains("it is kept for 5 minutes")
+    })
+    .await;
+    sync(meta, &old.address()).await;
+}
+
 /// Writes keys, and waits until the replica has them.
 pub(super) fn write(master: &Redis, replica: &Redis) -> Vec<String> {
     let keys: Vec<String> = (0..100).map(|number| format!("key:{number}")).collect();
@@ -131,6 +140,7 @@ async fn a_master_restarted_with_an_old_snapshot_does_not_overwrite_its_replicas
     let snapshot = master.snapshot();
     let keys = write(&master, &replica);
     master.restart_with(Some(&snapshot));
+    sync_after_crash(&meta, &master).await;
     is_replaced(&meta, (&master, &replica), &keys).await;
 }
 

@@ -7,7 +7,8 @@ use codis_state::in_sync::{awaited_acks, is_protected};
 use codis_testbed::{Seeds, caught};
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, Shared, World};
+use super::model::{Shared, World};
+use super::model_defects::Broken;
 use super::model_faults::{End, Plan, SERVERS, STORM_SHORT, Trouble, change_leader, rest, run};
 use super::simulation::{found, start_world};
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use codis_problems::{Reason, reasons};
 use codis_proto::link::v1::Silence;
 use codis_proto::meta::v1 as pb;
 use codis_state::in_sync::{self, Membership};
@@ -11,7 +12,9 @@ use pb::command::Change;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, ModelServers, Shared, World};
+use super::model::{Shared, World};
+use super::model_calls::ModelServers;
+use super::model_defects::Broken;
 use super::model_member::ModelMember;
 use super::model_server::Kept;
 use super::simulation::{PROXIES, at_rest, found, start_world};
@@ -369,10 +372,14 @@ pub(super) async fn rest(world: &Shared, seed: u64, plan: Plan) -> bool {
     true
 }
 
-/// Syncs a kept server as an operator would, but only after a failover that has named a loss.
+/// Syncs a kept server as an operator would, but only after a failover that has named a loss, or
+/// if the leader would do so a few minutes later.
 fn sync_kept(world: &mut World) {
-    let is_kept =
-        |it: &&pb::Server| it.deposed.as_ref().is_some_and(|it| it.kept && it.loss.is_some());
+    let is_kept = |server: &&pb::Server| {
+        let why = server.sync_failure_code.clone().map(Reason::from);
+        let is_brief = why.is_some_and(|it| it.is(reasons::Code::KeptBriefly));
+        server.deposed.as_ref().is_some_and(|it| it.kept && (is_brief || it.loss.is_some()))
+    };
     if let Some(address) = world.group().servers.iter().find(is_kept).map(|it| it.address.clone()) {
         world.apply(
             Change::GroupSyncBegin(pb::GroupSyncBegin { address, run_id: String::new() }),

@@ -179,7 +179,7 @@ impl ModelServer {
             keyspace: [(0, Database { keys: keys + reserved_keys, expiring: 0 })].into(),
             ..Info::default()
         };
-        Observation {
+        let mut seen = Observation {
             unix_ms: YEAR_2027_MS + self.began.map_or(0, |at| at.elapsed().as_millis() as u64),
             info,
             marks: Some(marks),
@@ -188,7 +188,9 @@ impl ModelServer {
             is_admitted: self.is_admitted(),
             reserved_keys,
             ..Observation::default()
-        }
+        };
+        seen.settings.add("save", "3600 1");
+        seen
     }
 }
 

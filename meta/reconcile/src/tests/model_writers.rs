@@ -8,7 +8,8 @@ use codis_state::own_replicas;
 use pb::command::Change;
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, COPIES_FROM, Shared, majority, pause, say, thawed};
+use super::model::{COPIES_FROM, Shared, majority, pause, say, thawed};
+use super::model_defects::Broken;
 use super::model_history::Write;
 use super::model_member::ModelMember;
 use super::model_server::ModelServer;
@@ -83,7 +84,8 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
             number,
             if is_admitted { 0 } else { fence },
             run,
-            // Nothing keeps a topology from before the first replica from a restarted master.
+            // A proxy that has never learnt of the first replica cannot know that a restarted
+            // master lacks data.
             world.waits_for_replica || group.write_acks > 0 || !group.guarded,
         )
     };

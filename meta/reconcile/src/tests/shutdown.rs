@@ -7,7 +7,8 @@ use codis_testbed::{Seeds, caught};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::model::{Broken, Shared, World};
+use super::model::{Shared, World};
+use super::model_defects::Broken;
 use super::model_faults::{PACE_SHORT, Plan, SERVERS, Trouble, change_leader, rest};
 use super::simulation::{found, start_world};
 

@@ -12,7 +12,9 @@ use pb::command::Change;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::model::{Broken, ModelServers, Shared, World};
+use super::model::{Shared, World};
+use super::model_calls::ModelServers;
+use super::model_defects::Broken;
 use super::model_member::ModelMember;
 use super::model_writers::{run_copies, run_mover, run_proxy};
 use crate::Context;

@@ -24,7 +24,10 @@ local function __codis_refusal(name, kind, other)
     local mode, database, slots, rest = __codis_context:match('%z(.)(%d+):()')
     if not mode then return end
     slots, rest = __codis_context:sub(slots, slots + 127), __codis_context:sub(slots + 128)
-    state = { mode = mode, database = database, slots = slots, rest = rest, known = {} }
+    state = {
+      mode = mode, database = database, slots = slots, rest = rest, known = {},
+      context = __codis_context
+    }
     for i = 1, #__codis_keys do state.known[__codis_keys[i]] = true end
     __codis_state = state
   end
@@ -196,6 +199,10 @@ local function __codis_command(command, name, ...)
   command = command:lower()
   if command == 'flushall' or command == 'swapdb' then return __codis_refusal('*', 'all') end
   if command == 'select' then return __codis_refusal(name, 'select') end
+  -- These get no step, because their cursors need more than this check.
+  if command == 'hscan' or command == 'sscan' or command == 'zscan' then
+    return __codis_refusal(name)
+  end
   local words = { ... }
   if command == 'move' and words[1] then
     return __codis_refusal(name) or __codis_refusal(name, 'in', words[1])
@@ -263,9 +270,32 @@ local function __codis_request(...)
 end
 
 --- function
--- Runs a request as if the server had no reserved keys.
-local function __codis_without_reserved(call, ...)
+-- Runs a request whose word `at` is a cursor. The code sees the long form of walk.rs, so an
+-- iteration starts again at another process. The tag 1 names none, and holds only in its call.
+local function __codis_walk(call, at, ...)
+  __codis_refusal()
+  local state, words = __codis_state, { ... }
+  local tag = state and tonumber(state.context:match('^%Z*%z(%d+)%z'))
+  local cursor = tag and tonumber(words[at])
+  if not cursor then return call(...) end
+  if cursor >= 2 ^ 30 then
+    local is_own = state[cursor] or tag > 1 and math.floor(cursor / 2 ^ 32) == tag
+    words[at] = is_own and ('%.0f'):format(cursor % 2 ^ 32) or '0'
+  end
+  local reply = call(unpack(words, 1, select('#', ...)))
+  if reply[1] and reply[1] ~= '0' then
+    cursor = tag * 2 ^ 32 + reply[1]
+    state[cursor], reply[1] = true, ('%.0f'):format(cursor)
+  end
+  return reply
+end
+
+-- Runs a request as if the server had no reserved keys, and never changed.
+local function __codis_run(call, ...)
   local command = type((...)) == 'string' and (...):lower()
+  if command == 'hscan' or command == 'sscan' or command == 'zscan' then
+    return __codis_walk(call, 3, ...)
+  end
   if command == 'flushdb' then
     local kept = {}
     for _, key in ipairs({ __codis_kept }) do
@@ -284,7 +314,8 @@ local function __codis_without_reserved(call, ...)
   end
   local is_list = command == 'keys' or command == 'scan'
   if not is_list and command ~= 'dbsize' and command ~= 'randomkey' then return call(...) end
-  local reply, names, reserved = call(...), { __codis_reserved }, {}
+  local reply = command == 'scan' and __codis_walk(call, 2, ...) or call(...)
+  local names, reserved = { __codis_reserved }, {}
   if type(reply) == 'table' and reply.err then return reply end
   for _, key in ipairs(names) do reserved[key] = true end
   if is_list then
@@ -313,7 +344,7 @@ local function __codis_function(call)
     -- Also for redis.pcall: the code must not go on as if the key were missing.
     if text then error(text, 2) end
     if __codis_step[...] then return call(...) end
-    return __codis_without_reserved(call, ...)
+    return __codis_run(call, ...)
   end
   if call then __codis_wrappers[call] = wrapper end
   return wrapper

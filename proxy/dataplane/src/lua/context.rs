@@ -2,8 +2,9 @@
 //!
 //! It begins with a Lua pattern for the keys that are in the slot of the call. Lua ends a pattern
 //! at a zero byte, so the checks use the whole argument as that pattern. After the zero follow the
-//! mode (`~` if the call is only watched, or else `!`), the database, a colon and the slots of the
-//! server. A function also gets the placement rules in JSON, because its library outlasts them.
+//! tag for cursors, another zero, the mode (`~` if the call is only watched, or else `!`), the
+//! database, a colon and the slots of the server. A function also gets the placement rules in JSON,
+//! because its library outlasts them.
 
 use crate::slots::{SLOT_COUNT, SlotSet};
 use codis_state::placement::{Neighbours, Placement};
@@ -31,6 +32,8 @@ impl SlotBits {
 pub(crate) struct Context<'a> {
     /// Those of its server.
     pub(crate) slots: &'a SlotBits,
+    /// Names the server's process in cursors.
+    pub(crate) cursor_tag: u32,
     /// The checks only report what a second group would break.
     pub(crate) is_watched: bool,
     pub(crate) database: u16,
@@ -42,6 +45,8 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     pub(crate) fn for_script(&self) -> Vec<u8> {
         let mut out = self.pattern();
+        out.push(0);
+        out.extend_from_slice(itoa::Buffer::new().format(self.cursor_tag).as_bytes());
         out.extend_from_slice(&[0, if self.is_watched { b'~' } else { b'!' }]);
         out.extend_from_slice(itoa::Buffer::new().format(self.database).as_bytes());
         out.push(b':');

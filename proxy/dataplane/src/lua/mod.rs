@@ -7,6 +7,8 @@
 //! have its line numbers. The checks (`checks.lua`) are put in front of its first line. They get a
 //! [`context`] as a last argument, which they remove.
 //!
+//! The checks also put the server's tag into the cursors that the code sees.
+//!
 //! This finds mistakes. It is no barrier against a script that hides its calls.
 //!
 //! - [`tokens`] and [`parse`] read a script, and collect its [`facts`].

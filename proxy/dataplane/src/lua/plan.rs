@@ -40,6 +40,9 @@ const COUNTERS: [CommandId; 5] = [ids::INCR, ids::INCRBY, ids::DECR, ids::DECRBY
 const OF_ALL_KEYS: [CommandId; 5] =
     [ids::KEYS, ids::SCAN, ids::DBSIZE, ids::RANDOMKEY, ids::FLUSHDB];
 
+/// The commands with a cursor, which only the process that has made it can continue.
+const WALKS: [CommandId; 4] = [ids::SCAN, ids::HSCAN, ids::SSCAN, ids::ZSCAN];
+
 /// The checks of a script, and what else its text needs.
 #[derive(Debug)]
 pub(super) struct Plan {
@@ -49,6 +52,8 @@ pub(super) struct Plan {
     pub(super) registrars: Vec<Range<usize>>,
     pub(super) takes_dots: bool,
     pub(super) changes_keys: bool,
+    /// It names one of the [`WALKS`].
+    pub(super) walks: bool,
     /// All that is doubtful are names of keys and channels.
     pub(super) names_only: bool,
     /// Where those names come from, if that is known.
@@ -84,7 +89,10 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
         Value::Variable(index) => trusts_keys && !is_other_name[index],
         value => trusts_keys && is_key(value),
     };
-    let (mut checks, mut names, mut names_only) = (Checks::new(), Vec::new(), true);
+    let is_walk =
+        |call: &Call<'_>| command_of(&call.arguments).is_some_and(|id| WALKS.contains(&id));
+    let walks = calls().any(is_walk);
+    let (mut checks, mut names, mut names_only) = (Checks::new(), Vec::new(), !walks);
     for call in calls() {
         let of_arguments = of_arguments(&call.arguments, is_declared);
         names_only &= of_arguments.iter().all(|(_, check)| *check != Check::Request);
@@ -102,7 +110,7 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
         let is_handled = call.is_handled && command_of(&call.arguments) == Some(ids::DEL);
         if is_handled && !of_arguments.is_empty() {
             checks.push((call.callee.span.clone(), Check::Handled));
-        } else if is_of_all || !of_arguments.is_empty() && needs_function {
+        } else if is_of_all || is_walk(call) || !of_arguments.is_empty() && needs_function {
             checks.push((call.callee.span.clone(), Check::Function));
         } else {
             checks.extend(of_arguments);
@@ -125,7 +133,7 @@ pub(super) fn of<'a>(mut facts: Facts<'a>) -> Plan {
     names_only &= checks.len() == of_calls;
     let Facts { registrars, takes_dots, .. } = facts;
     let origins = origins.filter(|_| names_only);
-    Plan { checks, room, registrars, takes_dots, changes_keys, names_only, origins }
+    Plan { checks, room, registrars, takes_dots, changes_keys, walks, names_only, origins }
 }
 
 /// Assigns arguments to parameters. Those of a function whose calls are not all known may be

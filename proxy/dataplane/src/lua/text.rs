@@ -68,6 +68,8 @@ pub(crate) struct Marked {
     parts: Vec<&'static str>,
     takes_dots: bool,
     changes_keys: bool,
+    /// It uses cursors, so it needs its checks with one group too.
+    pub(crate) walks: bool,
     /// It names only keys and channels of its database.
     names_only: bool,
     origins: Option<Origins>,
@@ -75,10 +77,10 @@ pub(crate) struct Marked {
 
 impl Marked {
     pub(super) fn new(shebang: &[u8], code: &[u8], plan: Plan) -> Self {
-        let Plan { checks, room, takes_dots, changes_keys, names_only, origins, .. } = plan;
+        let Plan { checks, room, takes_dots, changes_keys, walks, names_only, origins, .. } = plan;
         let (shebang, code, parts) =
             (shebang.to_vec(), marked(code, &checks, room), parts_for(&checks));
-        Self { shebang, code, parts, takes_dots, changes_keys, names_only, origins }
+        Self { shebang, code, parts, takes_dots, changes_keys, walks, names_only, origins }
     }
 
     pub(crate) fn len(&self) -> usize {

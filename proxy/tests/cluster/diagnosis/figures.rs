@@ -114,7 +114,9 @@ fn a_key_has_its_own_rate_beside_bursts_of_others() {
     for second in 1..=12 {
         let rows = Vec::from_iter((0..5000).map(|row| format!("GET row:{second}:{row}")));
         job.pipeline(&Vec::from_iter(rows.iter().map(String::as_str)));
-        while began.elapsed() < Duration::from_secs(second) {
+        // On a busy machine, the job alone can take the whole second.
+        let least = rounds + 20.0;
+        while rounds < least || began.elapsed() < Duration::from_secs(second) {
             MIX[..14].iter().for_each(|line| drop(client.run(line)));
             rounds += 1.0;
             std::thread::sleep(Duration::from_millis(10));

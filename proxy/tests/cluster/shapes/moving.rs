@@ -45,8 +45,11 @@ fn while_written(
     }
     let enough = AtomicBool::new(false);
     let await_writes = || {
-        let until = rounds.load(Relaxed) + sized(20, 150);
-        converges("the client writes", || rounds.load(Relaxed) > until);
+        // Each step has its own patience, because a busy machine makes the writes slow.
+        for _ in 0..sized(1, 8) {
+            let until = rounds.load(Relaxed) + 20;
+            converges("the client writes", || rounds.load(Relaxed) > until);
+        }
     };
     std::thread::scope(|scope| {
         let _end = End(&enough);

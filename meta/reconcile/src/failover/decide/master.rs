@@ -389,8 +389,12 @@ fn demoted(inputs: Inputs<'_>, master: &Observation) -> Decided<Vec<Action>> {
         return match master.is_linked() || master.is_copying() {
             true => Ok(Vec::new()),
             false => {
-                let loads = master.marks.is_none();
-                let previous = if loads { Previous::Loading } else { Previous::Useless };
+                let previous = match master.marks {
+                    None => Previous::Loading,
+                    // It has its data until it is linked.
+                    Some(_) if master.keys_of_clients() > 0 => Previous::Away,
+                    Some(_) => Previous::Useless,
+                };
                 unusable(inputs, previous, reason!(FollowsWithoutLink { master: of }))
             }
         };

@@ -12,10 +12,11 @@ use codis_conventions::shell::word;
 use codis_problems::{Reason, problem, reason};
 use codis_proto::meta::v1 as pb;
 
+use super::lineage::has_sync_file;
 use super::{Inputs, links};
 use crate::failover::act::Action;
-use crate::failover::gate::{self, Return, Snapshot};
-use crate::failover::memory::is_within;
+use crate::failover::gate::{self, Extra, Return, Snapshot};
+use crate::failover::memory::{elapsed, is_within};
 use crate::failover::observe::Decided;
 use crate::leader::problems::About;
 use crate::redis::commands::host_and_port;
@@ -31,6 +32,10 @@ const RETRY_EVERY: Duration = Duration::from_secs(5);
 /// How long a sentinel may take to announce a replica that it has promoted. It asks servers for
 /// their role every second in a failover, and every ten otherwise.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(15);
+
+/// For how long a server that has started from its last snapshot is kept. With Redis's default save
+/// points, the server itself would replace that file after this time.
+const KEPT_BRIEFLY: Duration = Duration::from_mins(5);
 
 /// The maintenance that is due.
 pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
@@ -57,6 +62,7 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
             _ if backs_off => Vec::new(),
             (Some(deposed), _)
                 if deposed.kept
+                    && elapsed(remembered.kept_briefly, facts.now) < KEPT_BRIEFLY
                     && !is_linked
                     && polled.is_none_or(|it| it.keys_of_clients() > 0) =>
             {
@@ -96,11 +102,14 @@ pub(super) fn decide(inputs: Inputs<'_>) -> Decided<Vec<Action>> {
 
 /// Syncs a server that follows `whom`, if it has no data of its own.
 fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Action>> {
-    let Inputs { group, facts, .. } = inputs;
+    let Inputs { group, memory, facts } = inputs;
     let Ok(seen) = facts.server(&server.address)? else { return Ok(Vec::new()) };
     let Ok(master) = facts.server(&group.master.address)? else { return Ok(Vec::new()) };
+    // It has saved newer data since, so someone has put this snapshot there.
+    let saved_tick = memory.server(&server.address).saved_tick;
+    let is_restored = seen.is_master() && (1..saved_tick).contains(&seen.tick);
+    let superseded = gate::superseded(group, server, seen, master).filter(|_| !is_restored);
     // The poll may be older than a sync that has just ended.
-    let superseded = gate::superseded(group, server, seen, master);
     let follows = seen.is_linked_to(master) && !facts.is_misdirected(group, seen);
     let (address, id) = (&server.address, group.id);
     let about = About::Unsynced(address.clone());
@@ -167,15 +176,18 @@ fn take_back(
         return Ok(actions);
     }
     let has_more_keys = seen.is_master() && seen.keys_of_clients() > master.keys_of_clients();
+    let remembered = memory.server(address);
     let snapshot = Snapshot {
-        saved_tick: memory.server(address).saved_tick,
+        is_unclaimed: elapsed(remembered.kept_briefly, facts.now) >= KEPT_BRIEFLY,
+        saved_tick: remembered.saved_tick,
         moved_keys: if has_more_keys { facts.moved_keys(group, address)? } else { 0 },
+        is_of_sync: has_sync_file(server, seen, master),
     };
     let Some(back) = gate::returned(group, (address, deposed), (seen, master), snapshot) else {
         return Ok(actions);
     };
     let Return { extra, superseded } = back;
-    if deposed.kept && superseded.is_none() {
+    if deposed.kept && superseded.is_none() && !snapshot.is_unclaimed {
         return Ok(actions);
     }
     let has = extra.map(|extra| extra.describe(deposed, facts.unix_ms));
@@ -183,7 +195,13 @@ fn take_back(
     let log =
         format!("{address} of group {} is back after a change of master, with {has}", group.id);
     let then = superseded.map(Action::Sync).unwrap_or_else(|| {
-        let why = why_kept((group.id, group.keep_diverged), (address, seen), &has);
+        let why = match extra {
+            Some(Extra::LastSnapshot { keys }) if !group.keep_diverged => {
+                let (minutes, quoted) = (KEPT_BRIEFLY.as_secs() / 60, word(address));
+                reason!(KeptBriefly { minutes, keys, group: group.id, quoted })
+            }
+            _ => why_kept((group.id, group.keep_diverged), (address, seen), &has),
+        };
         Action::Keep { address: address.clone(), why }
     });
     let then = vec![Action::Log(log), then];

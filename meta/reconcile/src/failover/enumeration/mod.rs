@@ -178,7 +178,7 @@ impl Case {
                 }
                 Err(question) => panic!("{question:?}"),
             };
-            let snapshot = Snapshot { saved_tick: 0, moved_keys: 0 };
+            let snapshot = Snapshot { is_unclaimed: true, ..Snapshot::default() };
             let back = gate::returned(&group, (address, deposed), (&back, &master), snapshot);
             back.expect("it has its data").superseded.is_none()
         };
@@ -219,6 +219,8 @@ impl Case {
             || !self.is_leader_new && replicas.iter().all(|one| one.has_tick || has_offset(one));
         let loses = served.whole_s() < acknowledged_s;
         let could_wait = !(master.answers() || self.is_cache());
+        // Nothing shows that a snapshot without a tick is the server's own last one.
+        let may_be_restored = master.state == State::FromSnapshot && !master.has_tick;
         let rules = [
             ("the last copy survives", surviving_s < existing_s && is_datable),
             ("a loss is named", loses && !is_loss_named),
@@ -228,7 +230,7 @@ impl Case {
             ("deleted keys stay deleted", owed().all(|it| it.until_s() < served.until_s())),
             (
                 "an ordinary failure needs no operator",
-                all_have(END_S) && has_members && (loses || !kept.is_empty()),
+                all_have(END_S) && has_members && (loses || !kept.is_empty() && !may_be_restored),
             ),
         ];
         rules.into_iter().find(|(_, is_broken)| *is_broken).map(|(rule, _)| rule)

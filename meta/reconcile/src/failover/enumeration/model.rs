@@ -163,7 +163,7 @@ impl ServerCase {
                 "{follows} slave_repl_offset:1 master_sync_in_progress:1 \
                  master_link_down_since_seconds:{down_s}"
             ),
-            State::FromSnapshot => loaded,
+            State::FromSnapshot => format!("{loaded} save:300\t100"),
             State::FromSyncFile => format!("{loaded} save:\"\""),
             State::FromAppendOnlyFile => format!("{restarted} aof_enabled:1"),
         };

@@ -286,6 +286,15 @@ fn richer<'a>(
         };
         let Some(seen) = one.whole().ok().filter(|_| counts) else { continue };
         let record = election.group.replica(&one.address);
+        // The master has what it was given in place of this server's data, which stays kept.
+        let is_passed_over = |it: &pb::Deposed| {
+            it.kept
+                && master.tick
+                    >= if it.successor_tick > 0 { it.successor_tick } else { it.tick.max(1) }
+        };
+        if record.and_then(|it| it.deposed.as_ref()).is_some_and(is_passed_over) {
+            continue;
+        }
         // Less than a second is no reason to wait for an operator, or to accept skipped commands.
         let is_close = Recency::of(seen).ticks_after(Recency::of(master)) == Some(0);
         if record.is_some_and(|record| has_sync_file(record, seen, master))

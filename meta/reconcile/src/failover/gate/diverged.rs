@@ -5,14 +5,18 @@ use std::time::Duration;
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 
-use crate::failover::decide::lineage::{explains_lost_tick, lead, may_evict};
+use crate::failover::decide::lineage::{has_started_empty, lead, may_evict};
 use crate::failover::decide::loss::{ORDINARY_MAX, is_large};
 use crate::failover::group::Group;
 use crate::server::Observation;
 use crate::server::recency::Recency;
 
-/// The longest of the default save points of Redis, in seconds and so in ticks.
-const SAVE_INTERVAL_MAX_S: u64 = 3600;
+/// For how long Linux keeps writes in memory by default, in seconds and so in ticks. A power cut
+/// can take that much from an append-only file. A server that lacks more is kept.
+const WRITEBACK_S: u64 = 35;
+
+/// A smaller difference between the keys of two servers is no sign that one has missed a flush.
+const FLUSHED_KEYS_MIN: u64 = 100;
 
 /// Data that only a replaced master has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,22 +27,41 @@ pub(crate) enum Extra {
     Writes(i128),
     /// It was restarted with data from the time of the failover, and may have some more writes.
     Unknown,
-    /// It was restarted from a snapshot that its successor has overtaken.
+    /// It was restarted from its own last file, which its successor has overtaken.
     Older { keys: u64 },
-    /// The same, but a crash does not explain that snapshot, so an operator has probably put it
-    /// there. Or it has a tenth more keys than its successor, besides those that have moved.
+    /// The same, but an operator who goes back to the last snapshot leaves just such a file.
+    LastSnapshot { keys: u64 },
+    /// Nothing shows that the file is its own last one, so an operator may have put it there. Or it
+    /// has many more keys than its successor, besides those that have moved.
     Restored { keys: u64, successor: u64 },
     /// It was restarted with data that does not come from its group, as far as can be told.
     Foreign { keys: u64 },
 }
 
 /// What is known about the snapshot from which a server may have started.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Snapshot {
     /// The lowest tick in the newest snapshot that the server is known to have written.
     pub(crate) saved_tick: u64,
     /// About how many of its keys have moved to other groups since.
     pub(crate) moved_keys: u64,
+    /// It is the file of a sync, in a group without persistence.
+    pub(crate) is_of_sync: bool,
+    /// Operators have had the time to claim it, and have not done so.
+    pub(crate) is_unclaimed: bool,
+}
+
+impl Snapshot {
+    /// Whether a server that ended at `last_tick` has started from the file that a crash leaves.
+    fn is_left_by_crash(self, seen: &Observation, last_tick: u64) -> bool {
+        let oldest = match self.saved_tick {
+            _ if seen.has_aof() => Some(last_tick.saturating_sub(WRITEBACK_S)),
+            _ if !seen.may_persist() => None,
+            0 => seen.settings.save_interval_s().map(|it| last_tick.saturating_sub(it)),
+            tick => Some(tick),
+        };
+        self.is_of_sync || seen.tick > 0 && oldest.is_some_and(|oldest| seen.tick >= oldest)
+    }
 }
 
 /// Finds more writes than a failover may lose, on the master that it replaced or on a replica that
@@ -89,25 +112,31 @@ pub(super) fn extra(
     snapshot: Snapshot,
 ) -> Option<Extra> {
     let (keys, successor) = (seen.keys_of_clients(), master.keys_of_clients());
-    // Without a known snapshot, its own one is at most as old as Redis's default save points allow.
-    let oldest_own = match snapshot.saved_tick {
-        0 => deposed.tick.saturating_sub(SAVE_INTERVAL_MAX_S),
-        tick => tick,
-    };
-    let is_restored = keys.saturating_sub(snapshot.moved_keys) > successor + successor / 10
-        || (1..oldest_own).contains(&seen.tick);
+    let own_keys = keys.saturating_sub(snapshot.moved_keys);
+    let has_more_keys = own_keys > successor + successor / 10;
+    // An operator undoes a flush by cutting it out of the append-only file, whose tick stays.
+    let has_missed_flush = !seen.is_admitted && own_keys >= 2 * successor + FLUSHED_KEYS_MIN;
+    let may_be_claimed = !(snapshot.is_unclaimed || snapshot.is_of_sync || seen.has_aof());
+    // Its own snapshot would name a history of the group. An append-only file names none.
+    let may_be_own = seen.group != 0
+        || has_started_empty(seen)
+        || may_evict(seen) && seen.info.persistence.has_aof != Some(false);
     match lead(seen, master) {
         Some(bytes) if bytes > 0 => Some(Extra::Writes(bytes)),
         // The process that was the master has nothing but the common history.
         Some(_) if seen.is_admitted => None,
+        None if has_missed_flush => Some(Extra::Restored { keys, successor }),
         None if seen.tick >= deposed.tick.max(1) => Some(Extra::Unknown),
         _ if keys == 0 => None,
-        _ if is_restored => Some(Extra::Restored { keys, successor }),
-        None if seen.has_lost_tick() && explains_lost_tick(seen) => Some(Extra::Unknown),
+        _ if has_more_keys => Some(Extra::Restored { keys, successor }),
+        None if seen.has_lost_tick() && may_be_own => Some(Extra::Unknown),
         None if seen.has_lost_tick() => Some(Extra::Foreign { keys }),
         // It has just what its successor has begun with.
         Some(0) => Some(Extra::Older { keys }),
-        _ if !seen.may_persist() && !may_evict(seen) => Some(Extra::Restored { keys, successor }),
+        _ if !snapshot.is_left_by_crash(seen, deposed.tick) => {
+            Some(Extra::Restored { keys, successor })
+        }
+        _ if may_be_claimed => Some(Extra::LastSnapshot { keys }),
         _ => Some(Extra::Older { keys }),
     }
 }
@@ -116,11 +145,7 @@ impl Extra {
     /// Whether the server is left alone until an operator decides. The writes of a failover's last
     /// moment are lost as in Redis itself, unless `failover_keep_diverged` is set.
     pub(super) fn is_kept(self, keep_diverged: bool) -> bool {
-        keep_diverged
-            || matches!(
-                self,
-                Extra::Unreplicated(_) | Extra::Restored { .. } | Extra::Foreign { .. }
-            )
+        keep_diverged || !matches!(self, Extra::Writes(_) | Extra::Unknown | Extra::Older { .. })
     }
 
     /// As part of a sentence. Proxies that were cut off with the server may have written until now.
@@ -133,7 +158,7 @@ impl Extra {
             Extra::Unreplicated(None) => reason!(LostPerhaps {}),
             Extra::Writes(bytes) => reason!(ExtraBytes { bytes, seconds }),
             Extra::Unknown => reason!(ExtraUnknown { seconds }),
-            Extra::Older { keys } => reason!(OlderKeys { keys }),
+            Extra::Older { keys } | Extra::LastSnapshot { keys } => reason!(OlderKeys { keys }),
             Extra::Restored { keys, successor } => reason!(RestoredKeys { keys, successor }),
             Extra::Foreign { keys } => reason!(KeysOfUnknownOrigin { keys }),
         }
@@ -158,7 +183,7 @@ mod tests {
              db0:keys=10",
         );
         let deposed = pb::Deposed { tick: 50, ..pb::Deposed::default() };
-        let older = |keys| Some(Extra::Older { keys });
+        let last = |keys| Some(Extra::LastSnapshot { keys });
         let restored = |keys| Some(Extra::Restored { keys, successor: 10 });
         let running = |seen| Observation { is_admitted: true, ..seen };
         let cache = "master_replid:other db0:keys=5 maxmemory_policy:allkeys-lfu";
@@ -173,13 +198,20 @@ mod tests {
             (seen(50, "master_replid:other"), Some(Extra::Unknown), false),
             (seen(0, "master_replid:other"), None, false),
             (seen(0, cache), Some(Extra::Unknown), false),
+            (seen(0, &format!("{cache} aof_enabled:0")), Some(Extra::Foreign { keys: 5 }), true),
             (seen(0, "master_replid:other db0:keys=5"), Some(Extra::Foreign { keys: 5 }), true),
-            (seen(20, "master_replid:other db0:keys=11"), older(11), false),
+            (seen(20, "master_replid:other db0:keys=11"), last(11), true),
+            (seen(50, "master_replid:other db0:keys=119"), Some(Extra::Unknown), false),
+            (seen(50, "master_replid:other db0:keys=120"), restored(120), true),
             (seen(20, "master_replid:other db0:keys=12"), restored(12), true),
             (seen(19, "master_replid:other db0:keys=10"), restored(10), true),
         ] {
-            let found =
-                extra(&old, &successor, &deposed, Snapshot { saved_tick: 20, moved_keys: 0 });
+            let found = extra(
+                &old,
+                &successor,
+                &deposed,
+                Snapshot { saved_tick: 20, ..Snapshot::default() },
+            );
             assert_eq!(found, expected, "{:?}", old.info);
             assert_eq!(found.is_some_and(|found| found.is_kept(false)), is_kept, "{found:?}");
             assert!(found.is_none_or(|found| found.is_kept(true)));
@@ -236,17 +268,30 @@ mod tests {
     fn an_older_snapshot_is_overwritten_only_if_a_crash_explains_it() {
         let successor = seen(9000, "db0:keys=10");
         let deposed = pb::Deposed { tick: 8000, ..pb::Deposed::default() };
-        for (tick, fields, is_kept) in [
-            (7900, "", false),
-            (4000, "", true),
-            (7900, "aof_enabled:0 save:", true),
-            (7900, "aof_enabled:1 save:", false),
-            (7900, "aof_enabled:0 save: maxmemory_policy:allkeys-lru", false),
+        let defaults = "3600 1 300 100 60 10000";
+        for (tick, save, fields, (saved_tick, is_of_sync), is_kept) in [
+            (7700, Some(defaults), "aof_enabled:0", (0, false), false),
+            (7699, Some(defaults), "aof_enabled:0", (0, false), true),
+            (7800, Some(defaults), "aof_enabled:0", (7900, false), true),
+            (4000, Some(defaults), "aof_enabled:0", (4000, false), false),
+            (7900, Some("10 1"), "aof_enabled:0", (0, false), true),
+            (7999, None, "aof_enabled:0", (0, false), true),
+            (7900, None, "aof_enabled:0", (7900, false), false),
+            (7970, Some(""), "aof_enabled:1", (0, false), false),
+            (7900, Some(defaults), "aof_enabled:1", (0, false), true),
+            (7900, Some(""), "aof_enabled:0", (7900, false), true),
+            (7900, Some(""), "aof_enabled:0 maxmemory_policy:allkeys-lru", (0, false), true),
+            (4000, Some(""), "aof_enabled:0", (0, true), false),
         ] {
-            let old = seen(tick, &format!("db0:keys=10 {fields}"));
-            let found =
-                extra(&old, &successor, &deposed, Snapshot { saved_tick: 0, moved_keys: 0 });
-            assert_eq!(found.map(|it| it.is_kept(false)), Some(is_kept), "{tick} {fields}");
+            let mut old = seen(tick, &format!("db0:keys=10 {fields}"));
+            save.into_iter().for_each(|points| old.settings.add("save", points));
+            let snapshot = Snapshot { saved_tick, moved_keys: 0, is_of_sync, is_unclaimed: true };
+            let found = extra(&old, &successor, &deposed, snapshot);
+            assert_eq!(
+                found.map(|it| it.is_kept(false)),
+                Some(is_kept),
+                "{tick} {save:?} {fields}"
+            );
         }
     }
 
@@ -254,9 +299,15 @@ mod tests {
     fn keys_that_have_moved_to_other_groups_are_no_sign_of_a_restore() {
         let (old, successor) = (seen(20, "db0:keys=200"), seen(90, "db0:keys=100"));
         let deposed = pb::Deposed { tick: 50, ..pb::Deposed::default() };
-        let found =
-            |moved_keys| extra(&old, &successor, &deposed, Snapshot { saved_tick: 0, moved_keys });
-        assert_eq!(found(90), Some(Extra::Older { keys: 200 }));
+        let found = |moved_keys| {
+            extra(
+                &old,
+                &successor,
+                &deposed,
+                Snapshot { saved_tick: 20, moved_keys, ..Snapshot::default() },
+            )
+        };
+        assert_eq!(found(90), Some(Extra::LastSnapshot { keys: 200 }));
         assert_eq!(found(89), Some(Extra::Restored { keys: 200, successor: 100 }));
     }
 

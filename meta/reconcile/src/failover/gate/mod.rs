@@ -23,7 +23,7 @@ mod replica;
 mod standby;
 
 pub(crate) use admission::{Admission, Restart, has_most, restart};
-pub(crate) use diverged::Snapshot;
+pub(crate) use diverged::{Extra, Snapshot};
 pub(crate) use replica::{
     Expendable, Ground, Objection, Return, Superseded, expendable, misplaced, replication_address,
     returned, superseded, would_crash_as_replica,

@@ -107,7 +107,9 @@ pub(crate) async fn check_health<M, S: Masters>(
     (master.answered, master.unanswered) = (Instant::now(), None);
     if run_id == master.run_id {
         offset.iter().for_each(|offset| master.last.pass(master.answered, offset));
-        master.paces.note(group, master.answered, (offset.map_or(0, |it| it.bytes), replicas));
+        let offsets = (offset.map_or(0, |it| it.bytes), replicas);
+        let round_trip = |address: &str| context.servers.timeouts().contact(address).round_trip();
+        master.paces.note(group, master.answered, offsets, round_trip);
     }
     if run_id != master.run_id || run_id.is_empty() || is_due && tick.is_none() {
         master.changed.get_or_insert(master.answered);

@@ -266,10 +266,12 @@ impl Engine {
             source.reply.streaming = true;
             return self.core.on_unwanted(backend, piece.len());
         };
+        // A reply that has begun goes on, also if writes have come to need replicas meanwhile.
+        let needs_replicas = source.write_acks.replicas > 0 && command::may_write(entry.command);
         let at_head = matches!(
             entry.kind,
             Kind::Reply { sequence, .. } | Kind::Whole { sequence, .. } if sequence == target.head
-        ) && !(source.write_acks.replicas > 0 && command::may_write(entry.command));
+        ) && (source.reply.streaming || !needs_replicas);
         if is_error || !at_head || source.may_be_of_checks(&entry, piece) {
             let expected = piece.len() + source.reply.scanner.missing();
             let is_allowed = expected <= self.core.settings.output_bytes_hard;

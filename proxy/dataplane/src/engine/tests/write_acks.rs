@@ -356,6 +356,24 @@ fn writes_after_write_acks_was_raised_need_as_many_replicas() {
 }
 
 #[test]
+fn a_reply_that_is_being_passed_on_stays_whole_when_a_replica_joins() {
+    let mut rig = rig();
+    rig.acknowledge(3, 0);
+    let shared = rig.backend("a:1", 0);
+    rig.asks("*2 $6 GETDEL $1 k ");
+    rig.sent(shared);
+    rig.says(shared, "$9\r\nabc");
+    let first = rig.replies();
+    let mut topology = (*one_group(4, "a:1", &[])).clone();
+    topology.groups[0].write_acks = WriteAcks { replicas: 1, timeout_us: 1_000_000 };
+    rig.engine.on_topology(&Arc::new(topology));
+    for piece in ["def", "ghi\r\n"] {
+        rig.says(shared, piece);
+    }
+    assert_eq!([first, rig.replies()], ["$9\r\nabc", "defghi\r\n"]);
+}
+
+#[test]
 fn held_writes_go_on_at_once_when_the_topology_needs_no_replica_for_them() {
     let mut rig = rig();
     let shared = rig.backend("a:1", 0);

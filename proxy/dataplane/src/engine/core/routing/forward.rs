@@ -56,7 +56,16 @@ impl Core {
         // A search's cursor lives on one server.
         let replicas_too =
             is_known && !id.is_of_database() && self.may_read_replicas(session, read_only);
-        match self.route(slot, lane, replicas_too) {
+        let mut destination = self.route(slot, lane, replicas_too);
+        // As in a plain walk, an iteration that starts again does so at the master.
+        if replicas_too
+            && runs_script(id)
+            && let Destination::To(backend) = destination
+            && self.has_foreign_cursor(request, backend)
+        {
+            destination = self.route(slot, lane, false);
+        }
+        match destination {
             Destination::To(backend) if runs_script(id) => self.send_script(call, slot, backend),
             Destination::To(backend) => self.send(call, backend),
             Destination::Nowhere(reason) => self.no_route(session, id, slot, reason),

@@ -8,8 +8,9 @@
 //! A read is moved only if the session has nothing else in flight, so that it cannot overtake
 //! another request. Otherwise the client gets the error, or waits for the replica.
 
+use super::walk::tags_of_script;
 use crate::command;
-use crate::engine::core::{Body, Core, InFlight, Kind, Location};
+use crate::engine::core::{Body, Core, InFlight, Kind, Location, runs_script};
 use crate::ids::BackendId;
 use crate::resp::Request;
 use crate::resp::request::{Parsed, Progress, parse};
@@ -83,6 +84,10 @@ impl Core {
         let parsed = parse(&bytes, &mut progress, &self.settings.limits);
         if matches!(parsed, Parsed::Complete(_)) {
             let request = Request::new(&bytes, &progress.args);
+            // Its checks would let the master continue the replica's cursor.
+            if runs_script(entry.command) && tags_of_script(&request).next().is_some() {
+                return false;
+            }
             self.before_script(master, entry.command, &request);
         }
         self.push(master, *entry, Body::Copy(&bytes));

@@ -13,12 +13,13 @@
 //! Only what was in flight is held, so `backend_max_pipeline` and `backend_output_max` bound the
 //! memory. A read is sent to masters twice at most, because it may be what kills them.
 
+use super::walk::tags_of_script;
 use crate::command::{self, CommandId, Route, ids};
 use crate::engine::core::connections::in_flight::{Repeat, since_us};
 use crate::engine::core::servers::requests::{EXEC, MULTI};
 use crate::engine::core::{
     Backend, Body, Core, Destination, Event, Flags, InFlight, Kind, Lane, Location, NoRoute, Role,
-    is_reserved,
+    is_reserved, runs_script,
 };
 use crate::ids::{BackendId, SessionId};
 use crate::resp::Request;
@@ -273,7 +274,11 @@ impl Core {
     }
 
     fn fate(&mut self, session: SessionId, held: &Held) -> Fate {
-        let is_outdated = held.unit.iter().any(|(entry, _)| self.has_outdated_checks(entry));
+        let mut is_outdated = held.unit.iter().any(|(entry, _)| self.has_outdated_checks(entry));
+        // Its checks would let another process continue the cursor.
+        each_request(&held.unit, &self.settings.limits, |id, request| {
+            is_outdated |= runs_script(id) && tags_of_script(request).next().is_some();
+        });
         if !self.is_open(session) || is_outdated {
             return Fate::Fail;
         }

@@ -11,14 +11,17 @@
 //! | restart | a 1, and the lowest level of the next tag | 18 zeros |
 //! | long | a tag of 15 bits | 32 bits: the server's cursor |
 //!
-//! Any other cursor is passed on unchecked, because it comes from a script. A script passes our
-//! cursors on whole, and servers ignore the bits above their table's size. A large table does not
-//! ignore the tag of the short form, and takes it for a place further on. That is why this form
-//! names the bucket before.
+//! The [checks of scripts](crate::lua) use the long form, with a tag of the last level.
+//!
+//! Any other cursor is passed on unchecked, because it comes from code without checks. Such code
+//! passes our cursors on whole, and servers ignore the bits above their table's size. A large table
+//! does not ignore the tag of the short form, and takes it for a place further on. That is why this
+//! form names the bucket before.
 
 use super::tags::{LEVELS, Tags, tag_of};
 use crate::command::{CommandId, ids};
-use crate::engine::core::{Call, Core, Destination, Flow, Kind, is_reserved};
+use crate::engine::core::{Call, Core, Destination, Flow, Kind, State, is_reserved};
+use crate::ids::BackendId;
 use crate::resp::request::strict_integer;
 use crate::resp::{Request, encode, read, write};
 use crate::topology::Process;
@@ -35,6 +38,9 @@ const SHORT: u64 = 1 << (SHORT_CURSOR_BITS - 1);
 const SHORT_SERVER_BITS: u32 = 18;
 const SHORT_TAG_BITS: u32 = SHORT_CURSOR_BITS - 1 - SHORT_SERVER_BITS;
 const LONG_SERVER_BITS: u32 = 32;
+
+/// The tag of a script that is sent before the handshake. The next call starts its iteration again.
+const UNKNOWN: u32 = 1;
 
 /// The index of the cursor among the arguments.
 const CURSOR: usize = 2;
@@ -129,6 +135,14 @@ pub(crate) fn is_walk(id: CommandId) -> bool {
     matches!(id, ids::HSCAN | ids::SSCAN | ids::ZSCAN)
 }
 
+/// The tags of those arguments of a script that look like its cursors.
+pub(super) fn tags_of_script(request: &Request<'_>) -> impl Iterator<Item = u32> {
+    let lowest = u64::from(tag_of(Process(0), LEVELS - 1)) << LONG_SERVER_BITS;
+    let numbers = (3..request.len()).filter_map(|at| strict_integer(request.arg(at)));
+    let cursors = numbers.filter(move |it| (lowest as i64..CURSOR_END as i64).contains(it));
+    cursors.map(|cursor| (cursor >> LONG_SERVER_BITS) as u32)
+}
+
 /// The tag of a request's cursor, and the request's arguments with the server's own cursor.
 pub(crate) fn untagged(request: &Request<'_>) -> (Tag, Vec<Vec<u8>>) {
     let mut words: Vec<Vec<u8>> = (0..request.len()).map(|at| request.arg(at).to_vec()).collect();
@@ -162,6 +176,17 @@ impl Core {
     /// The client's reply, if `process` has answered a request whose cursor had the tag `asked`.
     pub(crate) fn tag_cursor(&self, reply: &[u8], asked: Tag, process: Process) -> Vec<u8> {
         tagged(reply, asked, process, &self.tags)
+    }
+
+    /// The tag for the cursors of a script.
+    pub(crate) fn tag_for_scripts(&self, backend: BackendId) -> u32 {
+        let target = &self.backends[backend];
+        if target.state == State::Ready { tag_of(target.process, LEVELS - 1) } else { UNKNOWN }
+    }
+
+    /// Whether a call of a script seems to have the cursor of another server than this one.
+    pub(super) fn has_foreign_cursor(&self, request: &Request<'_>, backend: BackendId) -> bool {
+        tags_of_script(request).any(|tag| tag != self.tag_for_scripts(backend))
     }
 
     /// Runs HSCAN, SSCAN or ZSCAN.

@@ -1,6 +1,7 @@
 //! Sends scripts with checks of their keys in place of the clients' scripts; see [`crate::lua`].
 //!
-//! That is done if there are several groups, or if the call is [watched](super::watch).
+//! That is done if there are several groups, if the call is [watched](super::watch), or if the
+//! script uses cursors.
 
 use super::{ScriptCall, Scripts, digest, replaced};
 use crate::command::{CommandId, ids};
@@ -282,13 +283,14 @@ impl Core {
         marked.is_some_and(|it| !stays_in_slot(it, &self.routes.topology.placement, call))
     }
 
-    /// The context of a call on a server of this group, as `write` spells it.
+    /// The context of a call on this connection, as `write` spells it.
     pub(super) fn context(
         &mut self,
-        group: u32,
+        backend: BackendId,
         (call, is_watched): (ScriptCall<'_>, bool),
         write: impl FnOnce(&Context<'_>, &Placement) -> Vec<u8>,
     ) -> Vec<u8> {
+        let (group, cursor_tag) = (self.group_of_scripts(backend), self.tag_for_scripts(backend));
         let topology = &self.routes.topology;
         let (key, neighbours) = neighbours(&topology.placement, call);
         let own = is_watched.then(|| {
@@ -297,7 +299,8 @@ impl Core {
             SlotBits::of(&slot.into_iter().collect())
         });
         let slots = own.as_ref().unwrap_or(&self.scripts.checks.home(topology, group).slots);
-        let context = Context { slots, is_watched, database: call.database, key, neighbours };
+        let context =
+            Context { slots, cursor_tag, is_watched, database: call.database, key, neighbours };
         write(&context, &topology.placement)
     }
 
@@ -305,20 +308,21 @@ impl Core {
     /// Reports a script that cannot be checked.
     pub(super) fn substitute(
         &mut self,
-        group: u32,
+        backend: BackendId,
         call: ScriptCall<'_>,
         (digest, may_use_loader): (Digest, bool),
     ) -> Option<Substitute> {
         let is_watched = self.watches(call, &digest);
-        if !is_watched && !self.checks_scripts() {
-            return None;
-        }
         let Some(known) = self.known_script(call, digest) else {
             if is_watched {
                 self.note_unchecked(call, ScriptDoubt::UnknownText, false);
             }
             return None;
         };
+        let walks = known.analysis.marked.as_ref().is_some_and(|marked| marked.walks);
+        if !is_watched && !self.checks_scripts() && !walks {
+            return None;
+        }
         if known.analysis.doubt != ScriptDoubt::None {
             self.note_unchecked(call, known.analysis.doubt, false);
         }
@@ -337,7 +341,7 @@ impl Core {
             let add = || checks.add(marked.script(placement), Some(digest));
             Rc::clone(known.checked.get_or_init(add))
         };
-        more.push(self.context(group, (call, is_watched), |context, _| context.for_script()));
+        more.push(self.context(backend, (call, is_watched), |context, _| context.for_script()));
         Some(Substitute { checked, more })
     }
 

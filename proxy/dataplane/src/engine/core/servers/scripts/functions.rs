@@ -7,6 +7,7 @@
 use super::{ScriptCall, replaced};
 use crate::command::{CommandId, ids};
 use crate::engine::core::{Core, Kind, Lane};
+use crate::ids::BackendId;
 use crate::lua::library::{self, TWIN};
 use crate::resp::{Request, encode, read};
 use ahash::AHashMap;
@@ -140,20 +141,24 @@ impl Core {
     }
 
     /// The call of a function's twin. Reports a function that has none.
-    pub(super) fn call_of_twin(&mut self, group: u32, call: ScriptCall<'_>) -> Option<Vec<u8>> {
+    pub(super) fn call_of_twin(
+        &mut self,
+        backend: BackendId,
+        call: ScriptCall<'_>,
+    ) -> Option<Vec<u8>> {
         let (request, name) = (call.request, call.request.arg(1));
         let is_watched = self.watches(call, name);
         if !is_watched && !self.checks_scripts() {
             return None;
         }
-        let known = self.scripts.functions.get(&group);
+        let known = self.scripts.functions.get(&self.group_of_scripts(backend));
         let form = known.and_then(|known| known.forms.get(&name.to_ascii_lowercase()));
         if form == Some(&Form::Plain) {
             self.note_unchecked(call, ScriptDoubt::PlainLibrary, false);
             return None;
         }
         let context =
-            self.context(group, (call, is_watched), |context, rules| context.for_function(rules));
+            self.context(backend, (call, is_watched), |context, rules| context.for_function(rules));
         Some(replaced(request, [request.arg(0), &[TWIN, name].concat()], 0, &[context]))
     }
 

@@ -255,9 +255,7 @@ impl Core {
         company: Company,
     ) -> Option<Replacement> {
         let replacement = match call.id {
-            ids::FCALL | ids::FCALL_RO => {
-                self.call_of_twin(self.group_of_scripts(backend), call)?.into()
-            }
+            ids::FCALL | ids::FCALL_RO => self.call_of_twin(backend, call)?.into(),
             _ => self.replacement_of_script(backend, call, company)?,
         };
         self.backends[backend].loaded.get_or_insert_default().has_checks = true;
@@ -283,8 +281,7 @@ impl Core {
         let needs_loading = is_by_digest || is_loaded == Some(true);
         // An error in a transaction does not show which call it is of.
         let may_use_loader = !needs_loading && company != Company::Transaction;
-        let substitute =
-            self.substitute(self.group_of_scripts(backend), call, (digest, may_use_loader));
+        let substitute = self.substitute(backend, call, (digest, may_use_loader));
         if needs_loading {
             self.load_script(backend, substitute.as_ref().map_or(digest, |it| it.checked.digest));
         }
