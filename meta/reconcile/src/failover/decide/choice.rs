@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use codis_proto::meta::v1 as pb;
 
-use super::candidate::{Candidate, CandidateStatus, Link, Past, Syncing, Tenure, priority};
+use super::candidate::{Candidate, CandidateStatus, Data, Link, Past, Syncing, Tenure, priority};
 use super::flaw::{Flaw, Flaws, Obstacle};
 use super::lineage::{Age, Last, can_resume, compare};
 use super::loss;
@@ -177,9 +177,13 @@ impl<'a> Election<'a> {
     /// Steps 3 to 5. Returns the successor, and the answer of the server whose data it gets.
     pub(crate) fn select(&self, entries: &[Entry<'a>]) -> Option<(Successor, &'a Observation)> {
         // It has confirmed the writes that it has skipped, so no other copy may be passed over.
-        let is_complete = |one: &Candidate| one.whole().is_ok() && !one.is_incomplete;
+        let may_be_complete = |one: &Candidate| match one.data {
+            Data::Whole(_) => !one.is_incomplete,
+            Data::Unknown(_) | Data::Loading => one.has_own_data(),
+            Data::Empty(_) | Data::Foreign(_) => false,
+        };
         let may_skip = self.group.acks == 0
-            || self.group.minimum_acks == 0 && !self.candidates.iter().any(is_complete);
+            || self.group.minimum_acks == 0 && !self.candidates.iter().any(may_be_complete);
         let among = |counts: fn(&Candidate) -> bool| {
             let entries = entries.iter().copied().filter(|(one, _)| counts(one));
             let winner = self.best(entries.clone())?;

@@ -272,3 +272,12 @@ fn no_combination_of_three_servers_breaks_a_rule() {
     let pairs = all.iter().flat_map(|one| all.iter().map(|other| vec![*one, *other]));
     enumerate(&pairs.collect::<Vec<_>>(), sized(301, 1));
 }
+
+#[test]
+fn a_replica_that_has_skipped_commands_is_not_the_last_copy_while_another_is_away() {
+    let all = model::replicas();
+    let skips = |it: &&ServerCase| it.state == State::Linked && it.writes == Writes::Some(END_S);
+    let incomplete = *all.iter().find(skips).expect("the model has it");
+    let away = all.iter().filter(|it| !it.answers());
+    enumerate(&Vec::from_iter(away.map(|other| vec![incomplete, *other])), 1);
+}
