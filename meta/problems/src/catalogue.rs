@@ -272,11 +272,11 @@ table! { (Severity, Effect, Remedy);
         "组 {group} 的主节点 {server} 已重启，正在等待可能有更多数据的从节点。它们恢复后，或最迟 {seconds} 秒后，\
          该组会自行恢复服务。";
     MasterOutdated { server, group, holder, tick, holder_tick, quoted } Risk Errors CheckServer
-        "the master {server} of group {group}: it was restarted with less data than {holder} has: it has the writes \
-         up to tick {tick}, {holder} up to {holder_tick}. No client can use it, and no replica copies it. \
+        "the master {server} of group {group}: it was restarted with less data than {holder} has (their write \
+         counters are {tick} and {holder_tick}). No client can use it, and no replica copies it. \
          `codis-admin group promote --gid {group} --addr {quoted} --force` continues with the data of {holder}; to \
          continue without it, remove the replicas from the group"
-        "组 {group} 的主节点 {server} 重启后数据少于 {holder}：它的写入到 {tick} 为止，{holder} 到 {holder_tick}。\
+        "组 {group} 的主节点 {server} 重启后数据少于 {holder}（两者的写入计数分别为 {tick} 和 {holder_tick}）。\
          客户端无法使用它，从节点也不会复制它。`codis-admin group promote --gid {group} --addr {quoted} --force` \
          可沿用 {holder} 的数据；如要放弃这些数据，请将从节点移出该组";
     MasterNotAdmitted { server, group, reason } Risk Errors CheckGroup
@@ -781,8 +781,8 @@ table! { (Severity, Effect, Remedy);
         "the failover of group {group} to {successor} began at {time} ({steps}). Why its master was replaced: {reason}"
         "组 {group} 于 {time} 开始故障切换到 {successor}（{steps}）。替换主节点的原因：{reason}";
     FailoverLostSeconds { server, group, time, seconds } Risk DataLoss CheckGroup
-        "the failover of group {group} at {time} lost any writes of about {seconds} s, because the replica was that \
-         far behind {server}"
+        "the failover of group {group} at {time} lost the writes of about the last {seconds} s, because the replica \
+         was that far behind {server}"
         "组 {group} 于 {time} 的故障转移丢失了约 {seconds} 秒的写入，因为从节点落后于 {server}";
     FailoverLostCommands { server, group, time } Risk DataLoss CheckGroup
         "the failover of group {group} at {time} lost the commands of {server} that the replica could not run"

@@ -69,9 +69,8 @@ table! { ();
         "it was restarted, and has been loading its data for {seconds} s"
         "它已重启，加载数据已用时 {seconds} 秒";
     RestartedWithLess { holder, tick, holder_tick }
-        "it was restarted with less data than {holder} has: it has the writes up to tick {tick}, {holder} up to \
-         {holder_tick}"
-        "它重启后数据少于 {holder}：它的写入到 {tick} 为止，{holder} 到 {holder_tick}";
+        "it was restarted with less data than {holder} has (their write counters are {tick} and {holder_tick})"
+        "它重启后数据少于 {holder}（两者的写入计数分别为 {tick} 和 {holder_tick}）";
     LeadsToOther { other } "its address leads to the server {other}" "其地址指向服务器 {other}";
     LeadsOutside {}
         "its address leads to a server that does not announce its name" "其地址指向的服务器没有通告它的名称";

@@ -184,6 +184,10 @@ fn by_default_writes_go_on_without_a_frozen_replica_which_then_does_not_take_ove
     bed.servers[0][0].restart_with(Some(&snapshot));
     eventually("it serves again", || client.call(&["GET", &key]) == Value::bulk("third"));
     bed.admin.await_in_sync(&[successor]);
+
+    // The replica stays in the set, but cannot take over.
+    bed.servers[0].iter().for_each(|server| server.process().freeze());
+    eventually("it is unprotected", || says(&bed, "group 1 is without a replica in sync"));
 }
 
 #[test]

@@ -147,12 +147,15 @@ pub(super) fn servers(groups: &[api::Group]) -> Table {
 /// Which groups would lose no acknowledged write in a failover now, and why the others would.
 /// `None` if no group with slots has a replica.
 pub(super) fn protection(groups: &[api::Group]) -> Option<String> {
+    let is_ready = |it: &api::Server| {
+        it.is_in_sync && it.facts.as_ref().is_none_or(|facts| facts.error.is_empty())
+    };
     let state = |group: &api::Group| match group {
         api::Group { is_protected: true, .. } => "protected against lost writes",
         _ if group.servers.len() < 2 => "without a replica",
         api::Group { has_auto_acks: false, write_acks: 0, .. } => "asynchronous",
         api::Group { has_auto_acks: true, is_cache: true, .. } => "asynchronous, as a cache",
-        _ if group.servers.iter().any(|it| it.is_in_sync) => "left to the choice of sentinels",
+        _ if group.servers.iter().any(is_ready) => "left to the choice of sentinels",
         _ => "without a replica in sync",
     };
     let serving = || groups.iter().filter(|group| group.slots > 0 && !group.is_of_standby);

@@ -28,7 +28,6 @@ pub(super) fn groups(data: &pb::State, facts: &Facts, troubles: &[Problem]) -> V
         let mut shown = api::Group {
             write_acks: settings::write_acks(data, one),
             has_auto_acks: in_sync::is_auto(data, one),
-            is_protected: in_sync::is_protected(data, one),
             is_cache: one.is_cache,
             ..group(one, count(one.id), facts, &syncs)
         };
@@ -36,7 +35,10 @@ pub(super) fn groups(data: &pb::State, facts: &Facts, troubles: &[Problem]) -> V
         for server in &mut shown.servers {
             server.is_in_sync = in_sync::membership(&set, &server.addr) == Membership::Member;
         }
-        shown
+        // A dead replica stays in the set while its master is down too.
+        let is_down = |it: &api::Server| it.facts.as_ref().is_some_and(|it| !it.error.is_empty());
+        let has_successor = shown.servers.iter().any(|it| it.is_in_sync && !is_down(it));
+        api::Group { is_protected: has_successor && in_sync::is_protected(data, one), ..shown }
     };
     data.groups.values().map(one).collect()
 }

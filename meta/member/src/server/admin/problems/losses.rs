@@ -27,12 +27,18 @@ pub(in crate::server) fn losses(all: &[pb::DataLoss], data: &pb::State) -> Vec<P
     problems
 }
 
-/// Whether a loss fails `status --check`. A certain one does until it is acknowledged. Where nobody
-/// is expected to do that, it does while the old master may have the writes, and a total one for an
-/// hour at least.
+/// Whether the loss is certain, or its extent is unknown and the group has fewer keys than before.
+fn is_evident(loss: &pb::DataLoss) -> bool {
+    let has_fewer_keys = loss.keys.is_some_and(|keys| keys.after < keys.before);
+    is_certain(loss) || loss.extent() == Extent::Unknown && has_fewer_keys
+}
+
+/// Whether a loss fails `status --check`. An evident one does until it is acknowledged. Where
+/// nobody is expected to do that, it does while the old master may have the writes, and a total one
+/// for an hour at least.
 fn is_risk(loss: &pb::DataLoss, data: &pb::State, has_old_master: bool) -> bool {
     if !loss.expires {
-        return is_certain(loss) || has_old_master && loss.extent() == Extent::Seconds;
+        return is_evident(loss) || has_old_master && loss.extent() == Extent::Seconds;
     }
     match loss.extent() {
         Extent::All => has_old_master || data.hours <= loss.hour + 1,
@@ -65,7 +71,7 @@ pub(super) fn of(loss: &pb::DataLoss, data: &pb::State, has_old_master: bool) ->
     };
     let is_risk = is_risk(loss, data, has_old_master);
     problem.set_severity(if is_risk { Severity::Risk } else { Severity::Note });
-    let counted = keys.filter(|keys| keys.after < keys.before && is_certain(loss));
+    let counted = keys.filter(|keys| keys.after < keys.before && is_evident(loss));
     let details = [
         counted.map(|pb::KeyCounts { before, after }| problem!(LossOfKeys { before, after })),
         (loss.omitted > 0).then(|| problem!(LossesOmitted { group, count: loss.omitted })),

@@ -302,13 +302,13 @@ fn a_certain_loss_is_a_risk_and_that_of_a_cache_only_until_the_old_master_follow
     use pb::data_loss::Extent;
     // The severities: with persistence, and in a cache with and without the old master.
     for (extent, lag_ms, keys_after, severities, words) in [
-        (Extent::Seconds, 19_500, 90, [Risk, Risk, Note], "lost any writes of about 20 s"),
-        (Extent::Seconds, 700, 90, [Note, Risk, Note], "lost any writes of about 1 s"),
+        (Extent::Seconds, 19_500, 90, [Risk, Risk, Note], "lost the writes of about the last 20 s"),
+        (Extent::Seconds, 700, 90, [Note, Risk, Note], "lost the writes of about the last 1 s"),
         (Extent::SkippedCommands, 0, 90, [Risk, Risk, Note], "could not run"),
         (Extent::All, 0, 0, [Risk, Risk, Note], "without any of the 100 keys"),
         (Extent::WritesOfProxy, 0, 90, [Note, Note, Note], "writes of a proxy"),
-        (Extent::Unknown, 0, 90, [Note, Note, Note], "it is unknown"),
-        (Extent::Unknown, 0, 10, [Risk, Note, Note], "it is unknown"),
+        (Extent::Unknown, 0, 100, [Note, Note, Note], "it is unknown"),
+        (Extent::Unknown, 0, 90, [Risk, Note, Note], "it is unknown"),
     ] {
         let keys = Some(pb::KeyCounts { before: 100, after: keys_after });
         let loss =
