@@ -23,11 +23,11 @@ def shell(script: str) -> None:
     subprocess.run(["sh", "-ec", script], check=True)
 
 
-def eventually(what: str, holds: Callable[[], object]) -> None:
+def eventually(what: str, holds: Callable[[], object], timeout_s: float = TIMEOUT_S) -> None:
     began = time.monotonic()
     while not holds():
         waited_s = time.monotonic() - began
-        assert waited_s < TIMEOUT_S, f"waited too long until {what}"
+        assert waited_s < timeout_s, f"waited too long until {what}"
         # Most conditions start a program, which takes the CPU from what they wait for.
         time.sleep(min(0.3 + waited_s / 20, 1))
 

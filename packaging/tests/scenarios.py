@@ -12,7 +12,7 @@ from compose import compose  # noqa: F401
 from control_plane import NAMESPACE, ControlPlane
 from disasters import backs_up_and_restores, switches_over_and_rolls_both  # noqa: F401
 from load import DISCONNECTED, call, checked_load
-from node import Network, assert_off_command_lines, eventually
+from node import TIMEOUT_S, Network, assert_off_command_lines, eventually
 from release import CHART, REPOSITORY, SERVER_CONFIG, Release, run, succeed
 
 PASSWORD = 'a "hard" pass\'word $HOME \\n é'
@@ -223,7 +223,8 @@ def survives_nodes_with_cached_names() -> None:
     succeed("kubectl", "delete", "node", node)
     succeed("kubectl", "delete", "pods", "--force", *(pod.name for pod in lost))
     nodes.add("node-3", "c")
-    eventually("the pods are back", release.are_pods_ready)
+    # The former master returns with its last snapshot, which the leader keeps for five minutes.
+    eventually("the pods are back", release.are_pods_ready, timeout_s=300 + TIMEOUT_S)
     assert_filled(release)
 
     master = release.master(1)

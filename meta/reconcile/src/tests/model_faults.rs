@@ -373,12 +373,14 @@ pub(super) async fn rest(world: &Shared, seed: u64, plan: Plan) -> bool {
 }
 
 /// Syncs a kept server as an operator would, but only after a failover that has named a loss, or
-/// if the leader would do so a few minutes later.
+/// if the leader would do so a few minutes later. A snapshot without a tick cannot be told from a
+/// restored one, so it always needs an operator.
 fn sync_kept(world: &mut World) {
     let is_kept = |server: &&pb::Server| {
         let why = server.sync_failure_code.clone().map(Reason::from);
         let is_brief = why.is_some_and(|it| it.is(reasons::Code::KeptBriefly));
-        server.deposed.as_ref().is_some_and(|it| it.kept && (is_brief || it.loss.is_some()))
+        let is_expected = is_brief || world.servers[&server.address].seen().has_lost_tick();
+        server.deposed.as_ref().is_some_and(|it| it.kept && (is_expected || it.loss.is_some()))
     };
     if let Some(address) = world.group().servers.iter().find(is_kept).map(|it| it.address.clone()) {
         world.apply(
