@@ -234,7 +234,8 @@ def survives_nodes_with_cached_names() -> None:
     eventually("no proxy is healthy", lambda: not any(pod.passes(health) for pod in proxies))
     # Longer than three failed probes take.
     time.sleep(20)
-    fill(release)
+    # Writes wait, because only a leader can take the dead replica out of the in-sync set.
+    assert_filled(release)
 
 
 def ipv6_and_tls() -> None:
