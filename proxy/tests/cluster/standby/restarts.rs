@@ -165,7 +165,8 @@ fn a_loss_of_writes_that_the_standby_never_had_does_not_stop_it() {
         eventually("the leader ticks", || tick(site) != before);
     };
     await_tick(west);
-    let files = snapshots_of(west);
+    // A replica's own snapshot could have a later tick, and its master would then be kept.
+    let files = Vec::from_iter(west.servers.iter().flat_map(|[it, _]| vec![it.snapshot(); 2]));
     (0..4).for_each(|_| await_tick(west));
     restart_from(west, &files);
     write_all(west, "new");
