@@ -234,8 +234,9 @@ def survives_nodes_with_cached_names() -> None:
     eventually("no proxy is healthy", lambda: not any(pod.passes(health) for pod in proxies))
     # Longer than three failed probes take.
     time.sleep(20)
-    # Writes wait, because only a leader can take the dead replica out of the in-sync set.
-    assert_filled(release)
+    # The Service still leads to the proxies. These cannot tell a dead replica from a new master.
+    with release.connect() as link:
+        assert call(link, "GET", KEYS[0]).startswith(b"-MASTERDOWN")
 
 
 def ipv6_and_tls() -> None:
