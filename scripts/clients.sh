@@ -19,8 +19,8 @@ given=${1:-}
 all=loadtest/clients/applications
 # The servers for the programs in $all/recent.
 recent_release=redis-8.8
-# How long a program may run.
-limit_s=150
+# How long a program may run. LiteLLM needs 20 s of CPU, and eight programs can share two cores.
+limit_s=300
 # How many programs the setup `adopted` tests at a time.
 adopted_lanes=3
 read -ra selected <<<"${CODIS_CLIENTS_PROGRAMS:-}"

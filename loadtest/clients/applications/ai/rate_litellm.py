@@ -85,7 +85,7 @@ def admitted(gateways, **limits):
 
 def main():
     gateways = [start_gateway(), start_gateway()]
-    faulthandler.dump_traceback_later(100, exit=True)
+    faulthandler.dump_traceback_later(200, exit=True)
     for limits in (
         {"rpm_limit": 3},
         {"rpm_limit": 100, "user_rpm_limit": 100, "team_rpm_limit": 3},

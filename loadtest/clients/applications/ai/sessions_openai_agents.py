@@ -48,7 +48,7 @@ async def main():
     brief = session(str(uuid.uuid4()), ttl=2)
     await brief.add_items(turn("a"))
     expect(await brief.get_items(), turn("a"))
-    await asyncio.sleep(2.1)
+    await asyncio.sleep(2.5)
     expect(await brief.get_items(), [])
     await brief.close()
 

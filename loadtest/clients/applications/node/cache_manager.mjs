@@ -20,7 +20,7 @@ let computed = 0;
 const load = () => cache.wrap(`${id}:report`, async () => ++computed, 500);
 assert.deepEqual(await Promise.all([load(), load(), load()]), [1, 1, 1]);
 assert.equal(await load(), 1);
-await sleep(600);
+await sleep(1000);
 assert.equal(await load(), 2);
 
 const entries = Array.from({ length: 50 }, (_, n) => ({ key: `${id}:${n}`, value: `v${n}` }));

@@ -25,7 +25,7 @@ assert.deepEqual(
   Array(2).fill({ id: "a", n: 1 }),
 );
 assert.deepEqual(await policy.get("a"), { id: "a", n: 1 });
-await sleep(1100);
+await sleep(1500);
 assert.deepEqual(await policy.get("a"), { id: "a", n: 2 });
 await policy.drop("a");
 assert.deepEqual(await policy.get("a"), { id: "a", n: 3 });

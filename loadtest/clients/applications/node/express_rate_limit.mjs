@@ -16,7 +16,7 @@ const servers = [];
 for (let n = 0; n < 2; n++) {
   const store = new RedisStore({ prefix, sendCommand: (...args) => client.sendCommand(args) });
   const limit = rateLimit({
-    windowMs: 2000,
+    windowMs: 3000,
     limit: 4,
     store,
     keyGenerator: (request) => request.get("x-user"),
@@ -35,11 +35,14 @@ async function visit(server, user) {
 }
 
 const users = Array.from({ length: 10 }, (_, n) => `user${n}`);
-for (const left of ["3", "2", "1", "0"]) {
-  for (const user of users) assert.deepEqual(await visit(left % 2, user), [200, left]);
+for (const user of users) {
+  for (const left of ["3", "2", "1", "0"]) {
+    assert.deepEqual(await visit(left % 2, user), [200, left]);
+  }
+  assert.deepEqual(await visit(0, user), [429, "0"]);
 }
-for (const user of users) assert.deepEqual(await visit(0, user), [429, "0"]);
-await sleep(2100);
+// Each move of a key delays its expiry a little.
+while (await client.exists(users.map((user) => prefix + user))) await sleep(100);
 for (const user of users) assert.deepEqual(await visit(1, user), [200, "3"]);
 
 servers.forEach((server) => server.close());

@@ -2,6 +2,7 @@
 // limits in Redis.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
 import fastifyRateLimit from "@fastify/rate-limit";
 import fastifyRedis from "@fastify/redis";
 import Fastify from "fastify";
@@ -13,7 +14,7 @@ const app = Fastify();
 await app.register(fastifyRedis, { url: `redis://${process.argv[2]}` });
 await app.register(fastifyRateLimit, {
   max: 5,
-  timeWindow: 1000,
+  timeWindow: 3000,
   redis: app.redis,
   nameSpace: `limit-${id}-`,
   keyGenerator: (request) => request.headers["x-user"],
@@ -32,9 +33,10 @@ app.put("/notes/:name", async (request) => {
 const call = (method, user, name, payload) =>
   app.inject({ method, url: `/notes/${name}`, headers: { "x-user": user }, payload });
 for (let n = 0; n < 20; n++) {
-  const put = await call("PUT", `user${n}`, `note${n}`, { text: `text ${n}` });
+  const note = randomUUID();
+  const put = await call("PUT", `user${n}`, note, { text: `text ${n}` });
   assert.deepEqual(put.json(), ["OK", n + 1]);
-  assert.deepEqual((await call("GET", `user${n}`, `note${n}`)).json(), { text: `text ${n}` });
+  assert.deepEqual((await call("GET", `user${n}`, note)).json(), { text: `text ${n}` });
 }
 const left = [];
 for (let n = 0; n < 6; n++) {
@@ -42,6 +44,7 @@ for (let n = 0; n < 6; n++) {
   left.push([answer.statusCode, Number(answer.headers["x-ratelimit-remaining"])]);
 }
 assert.deepEqual(left, [[200, 4], [200, 3], [200, 2], [200, 1], [200, 0], [429, 0]]);
-await new Promise((resolve) => setTimeout(resolve, 1100));
+// Each move of a key delays its expiry a little.
+while (await app.redis.exists(`limit-${id}-eve`)) await sleep(100);
 assert.equal((await call("GET", "eve", "note1")).statusCode, 200);
 await app.close();

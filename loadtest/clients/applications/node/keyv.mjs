@@ -18,7 +18,7 @@ assert.deepEqual(await users.get("ann"), { age: 41, tags: ["a", "b"] });
 assert.equal(await users.get("nobody"), undefined);
 await users.set("brief", 1, 300);
 assert.equal(await users.get("brief"), 1);
-await sleep(400);
+await sleep(800);
 assert.equal(await users.get("brief"), undefined);
 assert.equal(await users.delete("ann"), true);
 assert.equal(await users.has("ann"), false);

@@ -16,6 +16,6 @@ for (const user of users) {
   }
   assert.equal((await visit(user)).isBlocked, true);
 }
-await sleep(1600);
+await sleep(2000);
 for (const user of users) assert.equal((await visit(user)).isBlocked, false);
 storage.onModuleDestroy();

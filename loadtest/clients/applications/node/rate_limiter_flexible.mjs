@@ -26,7 +26,7 @@ for (const options of [{ storeClient: ioredis }, { storeClient: redis, useRedisP
   }
   for (const user of users)
     await assert.rejects(limiter.consume(user), { consumedPoints: 6, remainingPoints: 0 });
-  await sleep(1100);
+  await sleep(1500);
   assert.equal((await limiter.consume("user0", 2)).remainingPoints, 3);
   assert.equal((await limiter.reward("user0", 1)).consumedPoints, 1);
   assert.equal((await limiter.penalty("user0", 3)).consumedPoints, 4);

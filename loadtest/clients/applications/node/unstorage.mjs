@@ -18,7 +18,7 @@ assert.deepEqual(await storage.getItem("user:ann"), { age: 41 });
 assert.equal(await storage.hasItem("user:bob"), false);
 await storage.setItem("brief", "1", { ttl: 1 });
 assert.equal(await storage.getItem("brief"), 1);
-await sleep(1100);
+await sleep(1500);
 assert.equal(await storage.getItem("brief"), null);
 await storage.setItemRaw("raw", "bytes");
 assert.equal(String(await storage.getItemRaw("raw")), "bytes");

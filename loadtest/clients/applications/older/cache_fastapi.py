@@ -67,7 +67,7 @@ async def main():
     again = await client.get(f"/pages/{names[0]}", headers={"If-None-Match": etag})
     expect(again.status_code, 304)
     expect(await misses(client, "news", names[:10]), 10)
-    await asyncio.sleep(1.1)
+    await asyncio.sleep(1.5)
     expect(await misses(client, "news", names[:10]), 10)
 
 

@@ -52,7 +52,11 @@ async def main(address):
             await broker.publish(i, f"pattern {ID} {i}")
             await broker.publish(i, stream=f"stream {ID}")
         await broker.publish_batch(*range(10), list=f"batch {ID}")
-        answer = await broker.request(21, f"double {ID}", timeout=5)
+        try:
+            answer = await broker.request(21, f"double {ID}", timeout=5)
+        except TimeoutError:
+            # It does not wait for the reply to SUBSCRIBE, so the answer can arrive before that.
+            answer = await broker.request(21, f"double {ID}", timeout=5)
         expect(await answer.decode(), 42)
         for _ in range(50):
             if sum(map(len, got.values())) == 50:

@@ -7,6 +7,7 @@ from datetime import timedelta
 
 import redis
 from rq import Queue, Retry, SimpleWorker, Worker
+from rq.job import JobStatus
 
 
 def add(a, b):
@@ -42,6 +43,10 @@ def main(address):
     many = queues[1].enqueue_many([Queue.prepare_data("queue_rq.add", (i, i)) for i in range(5)])
     expect([len(queue) for queue in queues], [6, 11, 5])
     SimpleWorker(queues, connection=connection).work(burst=True)
+    # If a move breaks its WATCH, RQ leaves a dependent job to its next maintenance.
+    while after.get_status() == JobStatus.READY_TO_ENQUEUE:
+        queues[2].ready_job_registry.cleanup()
+        SimpleWorker(queues, connection=connection).work(burst=True)
     expect([job.return_value() for job in jobs], [1, 2, 3, 4, 5] * 3)
     expect([job.return_value() for job in many], [0, 2, 4, 6, 8])
     expect((retried.return_value(), after.return_value()), ("done", 42))

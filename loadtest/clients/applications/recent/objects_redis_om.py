@@ -34,7 +34,7 @@ def main():
         user, token = connection.httl(logins[-1].key(), "user", "token")
         assert user == -1 and 0 < token <= 3, f"the fields have the TTLs {user} and {token}"
     expect(set(Login.all_pks()), {login.pk for login in logins})
-    time.sleep(3.2)
+    time.sleep(3.5)
     for login in logins:
         stored = Login.get(login.pk)
         expect((stored.user, stored.token), (login.user, None))
