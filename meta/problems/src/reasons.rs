@@ -230,12 +230,12 @@ table! { ();
          若要丢弃，请运行 `codis-admin group sync --addr {quoted} --confirm`。若要放弃该组的数据而沿用它的数据，\
          请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`";
     KeptBriefly { minutes, keys, group, quoted }
-        "it is kept for {minutes} minutes, because it has started from its last snapshot, with {keys} keys. If it \
+        "it is kept for {minutes} minutes, because it has started from its own older data, with {keys} keys. If it \
          has crashed, wait, or run `codis-admin group sync --addr {quoted} --confirm`. If you have restored that \
-         snapshot, run `codis-admin group promote --gid {group} --addr {quoted} --force`, which gives up the \
+         data, run `codis-admin group promote --gid {group} --addr {quoted} --force`, which gives up the \
          group's newer data"
-        "它被保留 {minutes} 分钟，因为它从自己最后的快照启动，有 {keys} 个键。如果它是崩溃了，请等待，\
-         或运行 `codis-admin group sync --addr {quoted} --confirm`。如果是您恢复了该快照，\
+        "它被保留 {minutes} 分钟，因为它以自己较旧的数据启动，有 {keys} 个键。如果它是崩溃了，请等待，\
+         或运行 `codis-admin group sync --addr {quoted} --confirm`。如果是您恢复了这些数据，\
          请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`，这会放弃该组较新的数据";
     Fetch { cli } "`{cli} --rdb kept.rdb`" "`{cli} --rdb kept.rdb` 命令";
     SaveAndCopy { cli } "`{cli} SAVE`, then copy its file" "`{cli} SAVE`，再复制其文件";

@@ -15,6 +15,9 @@ use crate::server::recency::Recency;
 /// can take that much from an append-only file. A server that lacks more is kept.
 const WRITEBACK_S: u64 = 35;
 
+/// For how long Redis delays a write to its append-only file while the disk is busy, in ticks.
+const APPEND_DELAY_S: u64 = 2;
+
 /// A smaller difference between the keys of two servers is no sign that one has missed a flush.
 const FLUSHED_KEYS_MIN: u64 = 100;
 
@@ -29,7 +32,8 @@ pub(crate) enum Extra {
     Unknown,
     /// It was restarted from its own last file, which its successor has overtaken.
     Older { keys: u64 },
-    /// The same, but an operator who goes back to the last snapshot leaves just such a file.
+    /// The same, but an operator leaves just such a file by going back to the last snapshot, or by
+    /// cutting off the end of an append-only file.
     LastSnapshot { keys: u64 },
     /// Nothing shows that the file is its own last one, so an operator may have put it there. Or it
     /// has many more keys than its successor, besides those that have moved.
@@ -116,7 +120,8 @@ pub(super) fn extra(
     let has_more_keys = own_keys > successor + successor / 10;
     // An operator undoes a flush by cutting it out of the append-only file, whose tick stays.
     let has_missed_flush = !seen.is_admitted && own_keys >= 2 * successor + FLUSHED_KEYS_MIN;
-    let may_be_claimed = !(snapshot.is_unclaimed || snapshot.is_of_sync || seen.has_aof());
+    let has_whole_aof = seen.has_aof() && seen.tick + APPEND_DELAY_S >= deposed.tick;
+    let may_be_claimed = !(snapshot.is_unclaimed || snapshot.is_of_sync || has_whole_aof);
     // Its own snapshot would name a history of the group. An append-only file names none.
     let may_be_own = seen.group != 0
         || has_started_empty(seen)
@@ -184,6 +189,7 @@ mod tests {
         );
         let deposed = pb::Deposed { tick: 50, ..pb::Deposed::default() };
         let last = |keys| Some(Extra::LastSnapshot { keys });
+        let older = |keys| Some(Extra::Older { keys });
         let restored = |keys| Some(Extra::Restored { keys, successor: 10 });
         let running = |seen| Observation { is_admitted: true, ..seen };
         let cache = "master_replid:other db0:keys=5 maxmemory_policy:allkeys-lfu";
@@ -201,6 +207,8 @@ mod tests {
             (seen(0, &format!("{cache} aof_enabled:0")), Some(Extra::Foreign { keys: 5 }), true),
             (seen(0, "master_replid:other db0:keys=5"), Some(Extra::Foreign { keys: 5 }), true),
             (seen(20, "master_replid:other db0:keys=11"), last(11), true),
+            (seen(47, "master_replid:other db0:keys=11 aof_enabled:1"), last(11), true),
+            (seen(48, "master_replid:other db0:keys=11 aof_enabled:1"), older(11), false),
             (seen(50, "master_replid:other db0:keys=119"), Some(Extra::Unknown), false),
             (seen(50, "master_replid:other db0:keys=120"), restored(120), true),
             (seen(20, "master_replid:other db0:keys=12"), restored(12), true),
