@@ -92,7 +92,7 @@ fn group(data: &pb::State, group: &pb::Group, is_used: bool) -> Option<pb::Topol
         replicas: others.iter().filter(|server| may_serve_reads(server)).map(replica).collect(),
         promoting: promotion::holds_clients(group),
         has_replicas: group.servers.len() > 1,
-        // If no other server can have more data than the master, clients may use it in any run.
+        // If no other server can have more data than the master, it needs no comparison.
         guarded: group.guarded && (group.servers.len() > 1 || has_no_process),
         write_acks,
         write_acks_timeout_us: if write_acks > 0 { timeout_us } else { 0 },
@@ -103,6 +103,7 @@ fn group(data: &pb::State, group: &pb::Group, is_used: bool) -> Option<pb::Topol
         failing_over: data.version >= version::V5 && promotion::parks(group) && is_failover,
         copies: Vec::new(),
         has_auto_acks: (data.version >= version::V7).then_some(is_auto),
+        checks_run: data.version >= version::V7 && in_sync::acks(data, group) > 0,
     })
 }
 

@@ -1756,6 +1756,10 @@ pub struct TopologyGroup {
     /// Whether `write_acks` follows the group's in-sync set. Set from cluster version 7 on.
     #[prost(bool, optional, tag = "15")]
     pub has_auto_acks: ::core::option::Option<bool>,
+    /// Whether a master that is not `guarded` must be the process `run_id`, or else be admitted. A
+    /// restart erases the fence that shows a topology to be outdated. Set from cluster version 7 on.
+    #[prost(bool, tag = "16")]
+    pub checks_run: bool,
 }
 /// Where a group may have copies of other groups' keys. A move overwrites or deletes these.
 #[derive(Clone, PartialEq, ::prost::Message)]

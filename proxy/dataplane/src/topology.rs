@@ -75,6 +75,8 @@ impl Process {
 pub struct Tenure {
     /// Its process, as the leader has last seen it.
     pub process: Option<Process>,
+    /// Any other process must be admitted first.
+    pub checks_run: bool,
     /// It changes with each change of master that may have lost a write.
     pub failover_epoch: Option<u64>,
     /// The master is down, and no replica can take over.

@@ -1,10 +1,13 @@
 //! The master of a group is lost, in ways that need no operator.
 
-use crate::bed::{Bed, expect_failovers, info, key_of};
+use crate::bed::{Bed, PROXY, expect_failovers, info, key_of, meta, patient};
 use crate::dataset::{assert_same, fill, snapshot};
 use crate::moves::{MOVED, count_moved, has_all};
-use codis_testbed::{Client, Redis, RedisOptions, Relay, Value, converges, eventually, sized};
+use codis_testbed::{
+    Client, MemberOptions, Redis, RedisOptions, Relay, Value, beside, converges, eventually, sized,
+};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -271,6 +274,35 @@ fn a_replica_that_serves_no_stale_data_replaces_its_master() {
     master.kill();
     eventually("it serves", || client.call(&["SET", &key, "more"]) == Value::ok());
     assert_eq!(info(replica, "role"), "master");
+}
+
+#[test]
+fn a_proxy_that_has_missed_the_first_replica_writes_nothing_to_the_replaced_master() {
+    let mut servers = [Redis::start(), Redis::start()];
+    let admin = beside(Path::new(PROXY), "codis-admin");
+    let mut cluster = patient(MemberOptions::founders(&meta(), 1), &admin, "");
+    cluster.add_group(1, &[servers[0].address()], 0..=1023);
+    cluster.add_proxies(1, &cluster.proxy_options(Path::new(PROXY)).shards(1));
+    assert_eq!(cluster.proxies[0].client().run("SET key old"), Value::ok());
+    cluster.proxies[0].process().terminate();
+    assert!(cluster.proxies[0].process_mut().wait().success());
+    let replica = servers[1].address();
+    cluster.admin.run(&format!("group add --gid 1 --addr {replica}"));
+    cluster.admin.run(&format!("group sync --addr {replica} --confirm"));
+    cluster.admin.await_in_sync(std::slice::from_ref(&replica));
+    cluster.admin.run(&format!("group promote --gid 1 --addr {replica}"));
+    cluster.group.members[0].kill();
+    servers[0].kill();
+    servers[0].restart();
+
+    cluster.proxies[0].restart();
+    let mut client = cluster.proxies[0].client();
+    eventually("the write is refused", || {
+        let reply = client.run("SET key lost");
+        reply.error().expect("no write is acknowledged").contains("was restarted")
+    });
+    cluster.group.members[0].restart();
+    eventually("it uses the new master", || client.run("GET key") == Value::bulk("old"));
 }
 
 #[test]

@@ -129,9 +129,16 @@ impl World {
         outcome
     }
 
+    /// The newest topology. No leader admits servers here, so proxies use any process.
+    fn newest_topology(&self) -> pb::Topology {
+        let mut topology = self.group.lock().state.topology().clone();
+        topology.groups.iter_mut().for_each(|group| group.checks_run = false);
+        topology
+    }
+
     /// Sends the newest topology to every proxy.
     fn publish(&mut self) {
-        let topology = self.group.lock().state.topology().clone();
+        let topology = self.newest_topology();
         let epoch = topology.epoch;
         match from_group(&topology, "") {
             Ok(topology) => drop(self.topologies.insert(epoch, Arc::new(topology))),
@@ -164,7 +171,7 @@ impl World {
 
     /// An injected bug: a topology with the coming rules, in place of one that holds requests back.
     pub(crate) fn with_coming_rules(&self, epoch: u64) -> Option<Arc<Topology>> {
-        let mut topology = self.group.lock().state.topology().clone();
+        let mut topology = self.newest_topology();
         let placing = |slot: &pb::TopologySlot| slot.kind() == pb::SlotKind::Placing;
         if topology.epoch != epoch || !topology.slots.iter().any(placing) {
             return None;

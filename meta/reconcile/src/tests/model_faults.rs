@@ -16,7 +16,7 @@ use super::model::{Shared, World};
 use super::model_calls::ModelServers;
 use super::model_defects::Broken;
 use super::model_member::ModelMember;
-use super::model_server::Kept;
+use super::model_server::{Kept, YEAR_2027_MS};
 use super::simulation::{PROXIES, at_rest, found, start_world};
 use crate::Context;
 use crate::leader;
@@ -373,14 +373,18 @@ pub(super) async fn rest(world: &Shared, seed: u64, plan: Plan) -> bool {
 }
 
 /// Syncs a kept server as an operator would, but only after a failover that has named a loss, or
-/// if the leader would do so a few minutes later. A snapshot without a tick cannot be told from a
-/// restored one, so it always needs an operator.
+/// if the leader would do so a few minutes later. A snapshot cannot be told from a restored one if
+/// it has no tick, or if the ticks have jumped since it because of an eviction. So it always needs
+/// an operator.
 fn sync_kept(world: &mut World) {
     let is_kept = |server: &&pb::Server| {
         let why = server.sync_failure_code.clone().map(Reason::from);
         let is_brief = why.is_some_and(|it| it.is(reasons::Code::KeptBriefly));
-        let is_expected = is_brief || world.servers[&server.address].seen().has_lost_tick();
-        server.deposed.as_ref().is_some_and(|it| it.kept && (is_expected || it.loss.is_some()))
+        let seen = world.servers[&server.address].seen();
+        server.deposed.as_ref().is_some_and(|it| {
+            let has_jumped = (seen.tick..it.tick).contains(&(YEAR_2027_MS / 1000 - 1));
+            it.kept && (is_brief || seen.has_lost_tick() || has_jumped || it.loss.is_some())
+        })
     };
     if let Some(address) = world.group().servers.iter().find(is_kept).map(|it| it.address.clone()) {
         world.apply(

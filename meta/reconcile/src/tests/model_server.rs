@@ -10,7 +10,7 @@ use super::model_history::{History, Reserved};
 use crate::redis::commands::host_and_port;
 use crate::server::{Observation, Offset};
 
-const YEAR_2027_MS: u64 = 1_798_761_600_000;
+pub(super) const YEAR_2027_MS: u64 = 1_798_761_600_000;
 
 /// What is left on a server's disk when it restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -73,7 +73,8 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
         let mut world = world.lock();
         let number = world.number();
         let server = world.servers.get_mut(master).expect("servers stay");
-        if server.dead || server.rejects || group.guarded && !server.is_admitted() {
+        let is_unknown = group.checks_run && group.run_id != server.run.to_string();
+        if server.dead || server.rejects || (group.guarded || is_unknown) && !server.is_admitted() {
             return;
         }
         server.connections.push((process, epoch, number));
@@ -84,9 +85,7 @@ async fn write(world: &Shared, process: u64, epoch: u64, group: &pb::TopologyGro
             number,
             if is_admitted { 0 } else { fence },
             run,
-            // A proxy that has never learnt of the first replica cannot know that a restarted
-            // master lacks data.
-            world.waits_for_replica || group.write_acks > 0 || !group.guarded,
+            world.waits_for_replica || group.write_acks > 0,
         )
     };
     pause(world).await;

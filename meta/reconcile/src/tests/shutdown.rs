@@ -31,8 +31,7 @@ async fn simulate(seed: u64, broken: Broken) -> (bool, Vec<u64>) {
     let random_ms = |max| Duration::from_millis(world.lock().random.u64(0..max));
     change_leader(&world, &mut leaders);
     rest(&world, seed, Plan::new(3, Trouble::Fault)).await;
-    // By then no copy of a proxy has a topology from before the group was guarded.
-    sleep(Duration::from_secs(8) + random_ms(1000)).await;
+    sleep(random_ms(1000)).await;
     world.lock().freeze(hung, true);
     world.lock().shut_down(master, true);
     sleep(random_ms(2000)).await;

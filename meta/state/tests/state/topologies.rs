@@ -41,6 +41,7 @@ fn the_topology_has_each_group_with_a_server_and_every_slot() {
         failing_over: false,
         copies: Vec::new(),
         has_auto_acks: Some(true),
+        checks_run: true,
         guarded: false,
         write_acks: 0,
         write_acks_timeout_us: 0,
@@ -63,6 +64,16 @@ fn proxies_are_told_how_many_replicas_must_have_a_write() {
     assert_eq!(acks(&cluster), [(2, 300_000), (0, 0)]);
     cluster.ok(write_acks(2, None));
     assert_eq!(acks(&cluster), [(2, 300_000); 2]);
+}
+
+#[test]
+fn proxies_use_any_process_of_a_master_only_in_an_asynchronous_group() {
+    let mut cluster = Cluster::with_groups(3);
+    cluster.ok(write_acks(2, Some(0)));
+    let caches = [(3, true)].into();
+    cluster.ok(pb::command::Change::ServersSeen(pb::ServersSeen { caches, ..Default::default() }));
+    let checks = cluster.state.topology().groups.iter().map(|group| group.checks_run);
+    assert_eq!(Vec::from_iter(checks), [true, false, false]);
 }
 
 #[test]

@@ -142,6 +142,7 @@ fn read_group(topology: &pb::Topology, group: &pb::TopologyGroup, datacenter: &s
         own_replicas: group.own_replicas.clone().map(Arc::new),
         tenure: Tenure {
             process: Process::of(&group.run_id),
+            checks_run: group.checks_run,
             failover_epoch: topology.rules.is_some().then_some(group.failover_epoch),
             is_stranded: group.stranded,
             is_failing_over: group.failing_over,

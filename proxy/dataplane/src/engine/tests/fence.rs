@@ -366,23 +366,25 @@ fn a_restarted_master_serves_nobody_until_its_run_id_is_stored_with_its_fence() 
 }
 
 #[test]
-fn a_restart_that_loses_the_fence_lets_no_cut_off_proxy_in_again() {
-    for (is_cut_off, is_restarted) in [(true, true), (true, false), (false, true)] {
+fn a_master_without_replicas_must_be_the_process_of_the_topology_or_be_admitted() {
+    let lost = "$-1\r\n".to_owned();
+    for (checks_run, known, stored, is_used) in [
+        (true, "two", &lost, true),
+        (true, "one", &lost, false),
+        (true, "", &lost, false),
+        (true, "one", &fence(1, "one", 1), false),
+        (true, "one", &fence(1, "two", 1), true),
+        (false, "one", &lost, true),
+    ] {
         let mut rig = Rig::new(following());
-        rig.engine.on_cut_off(is_cut_off);
-        let backend = rig.backend("a:1", 0);
-        let run = if is_restarted { "one" } else { "two" };
-        let server = usize::from(rig.engine.core.backends[backend].server);
-        rig.fence = fence(9, "two", 1);
-        rig.reconnect();
-        let ahead = &mut rig.engine.core.routes.servers[server].health.fence_ahead;
-        assert_eq!(*ahead, (9, "two".into()));
-        ahead.1 = run.into();
-        rig.fence = "$-1\r\n".into();
-        rig.to(rig.engine.core.now_us + 2_000_000);
-        rig.serve();
-        let backend = rig.backend("a:1", 0);
-        assert_eq!(rig.is_ready(backend), !(is_cut_off && is_restarted));
+        let mut topology = Topology::clone(&one_group(2, "a:1", &[]));
+        let tenure = &mut topology.groups[0].tenure;
+        (tenure.checks_run, tenure.process) = (checks_run, crate::topology::Process::of(known));
+        rig.engine.on_topology(&Arc::new(topology));
+        rig.engine.on_cut_off(true);
+        rig.fence.clone_from(stored);
+        let backend = rig.reconnect();
+        assert_eq!(rig.is_ready(backend), is_used, "{checks_run} {known} {stored:?}");
     }
 }
 

@@ -269,6 +269,8 @@ pub(crate) struct Greeted {
     pub(crate) guarded: bool,
     /// The process that it must be, if it is a master with a host name and there is a leader.
     pub(crate) expected: Option<Process>,
+    /// What the topology says about it, if it is a master.
+    pub(crate) tenure: crate::topology::Tenure,
     /// When the server was last heard before this handshake.
     pub(crate) heard_us: u64,
     /// It is asked for its users, after its run id and before its fence.

@@ -15,11 +15,15 @@
 //!
 //! INFO has the server's run id. That of a guarded group's master must match the one stored with
 //! the fence, see [`codis_conventions::fence`]. A restarted master may have less data than its
-//! replicas, so it serves no requests until the leader has compared them. A run id that was
-//! accepted once stays accepted, because the fence may be flushed. A server whose data belongs to
-//! another group is not used: the address may have been given to another machine. A host name may
-//! lead to any process, so it must be the one that the topology names, unless there is no leader.
-//! At a standby, it must always be that one: no other is known to have the primary's data.
+//! replicas, so it serves no requests until the leader has compared them. It has also lost its
+//! fence, and may have been replaced since this proxy's topology. So the master of another group
+//! needs that admission too, unless the topology names its process, or the group is asynchronous.
+//! A run id that was accepted once stays accepted, because the fence may be flushed.
+//!
+//! A server whose data belongs to another group is not used: the address may have been given to
+//! another machine. A host name may lead to any process, so it must be the one that the topology
+//! names, unless there is no leader. At a standby, it must always be that one: no other is known to
+//! have the primary's data.
 //!
 //! A server that runs a script refuses most of this. The connection on which scripts are killed
 //! only sends AUTH, which is always accepted.
@@ -206,7 +210,8 @@ impl Core {
         let guarded = group.is_some_and(|it| it.guarded);
         let is_standby = topology.rules.access == Access::Standby;
         let is_checked = is_standby || !self.is_cut_off && is_name(&target.address);
-        let expected = group.and_then(|it| it.tenure.process).filter(|_| is_checked);
+        let tenure = group.map(|it| it.tenure).unwrap_or_default();
+        let expected = tenure.process.filter(|_| is_checked);
         let asks_users = self.settings.follows_group && target.role != Role::Controller;
         let login = (self.settings.config.backend_user.as_bytes(), auth);
         let missing = greet(target, login, name.as_bytes(), (asks_run, asks_users));
@@ -218,6 +223,7 @@ impl Core {
             run: asks_run,
             guarded,
             expected,
+            tenure,
             heard_us: target.times.heard_us,
             users: asks_users,
             copy: FenceCopy::default(),
@@ -347,7 +353,6 @@ impl Core {
             ));
         }
         let epoch = self.routes.topology.epoch;
-        let fence = self.with_lost_fence(backend, fence, &present);
         if fence > epoch {
             self.backends[backend].fenced = fence;
             self.emit(Event::FencedOut(address));
@@ -377,20 +382,6 @@ impl Core {
         self.pass_run(backend, run, group).inspect_err(|_| self.note_no_service(backend))
     }
 
-    /// The fence that counts. A server can lose its fence in a restart. That must not let a proxy
-    /// in again which knows that its topology is outdated, and cannot get a newer one.
-    fn with_lost_fence(&mut self, backend: BackendId, fence: u64, run: &str) -> u64 {
-        let target = &self.backends[backend];
-        if target.retired {
-            return fence;
-        }
-        let ahead = &mut self.routes.servers[usize::from(target.server)].health.fence_ahead;
-        if fence > self.routes.topology.epoch {
-            *ahead = (fence, run.into());
-        }
-        if self.is_cut_off && *ahead.1 != *run { fence.max(ahead.0) } else { fence }
-    }
-
     /// The replies of another process, or of one that loads its data, count as silence.
     fn note_no_service(&mut self, backend: BackendId) {
         let target = &mut self.backends[backend];
@@ -402,8 +393,10 @@ impl Core {
     fn pass_run(&mut self, backend: BackendId, beside: &str, group: u32) -> Result<(), String> {
         let target = &self.backends[backend];
         let Handshake { greeted, greeted_run: run, .. } = &target.handshake;
+        let is_unknown = greeted.tenure.checks_run && greeted.tenure.process != Process::of(run);
+        let needs_admission = greeted.guarded || is_unknown;
         // A server that does not report its run id has none stored with its fence either.
-        if !greeted.guarded && greeted.expected.is_none() || run.is_empty() {
+        if !needs_admission && greeted.expected.is_none() || run.is_empty() {
             return Ok(());
         }
         if greeted.expected.is_some_and(|expected| Process::of(run) != Some(expected)) {
@@ -415,7 +408,7 @@ impl Core {
         if self.routes.topology.rules.has_replicas_as_masters() && !greeted.guarded {
             return Ok(());
         }
-        let mut is_right = **run == *beside || !greeted.guarded && group == target.group;
+        let mut is_right = **run == *beside || !needs_admission && group == target.group;
         // A retired connection has no server.
         if !target.retired {
             let known = &mut self.routes.servers[usize::from(target.server)].health.run;
@@ -427,8 +420,8 @@ impl Core {
         if is_right {
             return Ok(());
         }
-        Err("the server was restarted: it is not used until the metadata group has compared its \
-             data with its replicas"
+        Err("the server was restarted: it is not used until the leader of the metadata group has \
+             checked its data"
             .to_owned())
     }
 
