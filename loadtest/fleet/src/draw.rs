@@ -329,6 +329,7 @@ pub(crate) fn fault(rng: &mut Rng, setup: &Setup) -> Fault {
     let disk = if rng.bool() { Disk::Kept } else { Disk::Lost };
     let faults = [
         (4, Fault::Kill(victim, disk)),
+        (4, Fault::KillAheadOfReplicas(disk)),
         (2, Fault::Reboot(disk)),
         (6, Fault::Restart(victim, disk)),
         (2, Fault::Freeze(victim)),

@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 /// With `appendfsync everysec`, Redis delays a write to its file by up to 2 s.
 const APPEND_DELAY_MAX: Duration = Duration::from_secs(3);
 
+/// Replicas that lag by this much stay in the in-sync set.
+const REPLICA_LAG: Duration = Duration::from_millis(300);
+
 /// What a fault may have cost one group.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Damage {
@@ -81,6 +84,13 @@ impl Strike<'_> {
         let master = self.status.master(self.gid).to_owned();
         match fault {
             Fault::Kill(victim, disk) => return self.crash(victim, disk, Crash::Kill),
+            Fault::KillAheadOfReplicas(disk) => {
+                self.set_replicas_cut(true);
+                sleep(REPLICA_LAG);
+                let damages = self.crash(Victim::Master, disk, Crash::Kill);
+                self.set_replicas_cut(false);
+                return damages;
+            }
             Fault::Restart(victim, disk) => return self.crash(victim, disk, Crash::Restart),
             Fault::Reboot(disk) => return self.crash(Victim::Master, disk, Crash::Reboot),
             Fault::PowerCut => return Ok(self.cut_power()),
@@ -121,6 +131,13 @@ impl Strike<'_> {
         }
         // No data was destroyed. The caller sees whether the master has changed.
         Ok(Vec::new())
+    }
+
+    fn set_replicas_cut(&self, is_cut: bool) {
+        let servers = &self.status.group(self.gid).servers;
+        for replica in &servers[1..] {
+            self.cluster.set_cut(&[replica], Some(&servers[0]), is_cut);
+        }
     }
 
     /// A group without a replica offers its master.
@@ -209,7 +226,7 @@ impl Strike<'_> {
         })
     }
 
-    fn crash(mut self, victim: Victim, disk: Disk, how: Crash) -> Checked<Vec<Damage>> {
+    fn crash(&mut self, victim: Victim, disk: Disk, how: Crash) -> Checked<Vec<Damage>> {
         let (address, stays_down) = (self.address(victim), how != Crash::Restart);
         let must_fail_over = stays_down && self.must_fail_over(&address);
         let on_disk = on_disk(&self.cluster.setup, disk);

@@ -290,7 +290,10 @@ pub(crate) fn sync_left_alone(cluster: &Cluster, status: &Status, group: &Group)
     };
     let left_alone: Vec<&String> = group.servers[1..].iter().filter(is_left_alone).collect();
     for address in &left_alone {
-        cluster.discarded.lock().push(group.gid);
+        // Only a cache may have failed over without the writes of such a server.
+        if cluster.setup.is_cache() {
+            cluster.discarded.lock().push(group.gid);
+        }
         match status.offered("sync", address).filter(|line| line.ends_with("--confirm")) {
             Some(line) => run_offered(cluster, line),
             // A sync that has failed is repeated.

@@ -251,6 +251,8 @@ pub(crate) enum Operation {
 pub(crate) enum Fault {
     /// The process is killed, and is started again later.
     Kill(Victim, Disk),
+    /// The same for a master whose replicas have received nothing for a moment.
+    KillAheadOfReplicas(Disk),
     /// The process is killed, and is started again at once.
     Restart(Victim, Disk),
     /// The machine of a master loses power, which closes no connection, and starts again later.

@@ -37,8 +37,8 @@ impl Rule {
     fn text(self) -> &'static str {
         match self {
             Self::NoLoss => "nothing is lost beyond what Redis itself loses",
-            Self::NamedLoss => "status names a loss of more than a second",
-            Self::LastCopy => "only an operator gives up the last copy of more than a second",
+            Self::NamedLoss => "status names each loss",
+            Self::LastCopy => "only a fault or an operator gives up the last copy of a write",
             Self::Restarts => "status warns of a restart that can lose data",
             Self::WholeValues => "no value is partial or changed",
             Self::Traits => "a move preserves what a server knows about a key",
