@@ -93,6 +93,8 @@ fn heal_unattended(cluster: &Cluster, how: Move) -> Checked<Option<Duration>> {
         match operator::health(cluster, &status) {
             Ok(()) => return Ok(Some(began.elapsed())),
             Err(_) if !is_bound_to_heal && began.elapsed() > UNATTENDED_MAX => return Ok(None),
+            // A busy disk has delayed its last writes. The leader would sync it some minutes later.
+            Err(_) if status.reports(&["it is kept for 5 minutes"]) => return Ok(None),
             Err(why) if began.elapsed() > PATIENCE => {
                 return Err(Rule::Names.broken(format!("{why}; status says {:?}", status.problems)));
             }

@@ -249,10 +249,10 @@ table! { ();
     ExtraUnknown { seconds }
         "an unknown amount of writes that its successor lacks, from just before the failover or the {seconds} s since"
         "继任者缺少的数量未知的写入，它们来自故障转移前夕或此后的 {seconds} 秒";
-    OlderKeys { keys } "{keys} keys of an older snapshot" "较旧快照中的 {keys} 个键";
+    OlderKeys { keys } "{keys} keys of an older file" "较旧文件中的 {keys} 个键";
     RestoredKeys { keys, successor }
-        "{keys} keys of an older snapshot that someone may have restored; its successor has {successor}"
-        "较旧快照中的 {keys} 个键，该快照可能是有人恢复的；继任者有 {successor} 个键";
+        "{keys} keys of an older file that someone may have restored; its successor has {successor}"
+        "较旧文件中的 {keys} 个键，该文件可能是有人恢复的；继任者有 {successor} 个键";
     KeysOfUnknownOrigin { keys } "{keys} keys of unknown age and origin" "新旧和来源均未知的 {keys} 个键";
 
     // Why a replica is not protected from a restarted master.

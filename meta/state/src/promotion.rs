@@ -172,7 +172,8 @@ pub(super) fn advance(
         (pb::PromoteStep::Prepared, _) => Err(wrong_phase(id, "preparing")),
         (pb::PromoteStep::Finished, Phase::Prepared(_)) => {
             let handed_over = promotion.failover.is_none().then(|| promotion.previous.clone());
-            name_new_master(groups::get_mut(data, id), now);
+            let stores_acks = data.version >= V7;
+            name_new_master(groups::get_mut(data, id), now, stores_acks);
             if let Some(previous) = handed_over.filter(|_| data.version >= V7) {
                 in_sync::hand_over(data, id, &previous);
             }
@@ -198,14 +199,16 @@ fn set_phase(data: &mut pb::State, id: u32, phase: Phase) {
     }
 }
 
-fn name_new_master(group: &mut pb::Group, now: u64) {
+fn name_new_master(group: &mut pb::Group, now: u64, stores_acks: bool) {
     let Some(promotion) = &group.promotion else { return };
     let is_target = |server: &pb::Server| server.address == promotion.target;
     let position = group.servers.iter().position(is_target);
     let position = position.expect("no server leaves a group while its master is being changed");
-    if let Some(Failover { reason_code, tick, .. }) = &promotion.failover {
+    if let Some(Failover { reason_code, tick, acks, .. }) = &promotion.failover {
+        let acks = if stores_acks { *acks } else { 0 };
         let (epoch, tick, reason_code) = (promotion.epoch, *tick, reason_code.clone());
-        let deposed = pb::Deposed { epoch, tick, reason_code, unix_ms: now, ..Default::default() };
+        let deposed =
+            pb::Deposed { epoch, tick, acks, reason_code, unix_ms: now, ..Default::default() };
         group.servers[0].deposed = Some(deposed);
         // From now on: whether it was restarted since it was replaced.
         group.servers[0].restarted = false;
@@ -294,6 +297,7 @@ pub(super) fn finish(
             let deposed = pb::Deposed {
                 epoch,
                 tick,
+                acks: 0,
                 reason: String::new(),
                 reason_code: Some(reason.into()),
                 unix_ms,

@@ -1425,6 +1425,9 @@ pub struct Deposed {
     pub loss: ::core::option::Option<Loss>,
     #[prost(uint64, tag = "9")]
     pub successor_tick: u64,
+    /// The count of confirmations that belongs to `tick`. Since cluster version 7.
+    #[prost(uint64, tag = "11")]
+    pub acks: u64,
 }
 /// A running or waiting sync, which makes a server a replica of its group's master.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -73,7 +73,7 @@ pub(crate) struct ServerMemory {
     pub(crate) protected: Option<(String, Option<Instant>)>,
     /// Since when it has been a master, although it is a replica in the state.
     pub(crate) promoted: Option<Instant>,
-    /// The lowest tick in the newest snapshot that it wrote; 0 if that is unknown.
+    /// The lowest tick in the newest file that it wrote; 0 if that is unknown.
     pub(crate) saved_tick: u64,
     /// Since when it has answered while it is kept for a limited time.
     pub(crate) kept_briefly: Option<Instant>,

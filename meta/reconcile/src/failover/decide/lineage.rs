@@ -264,12 +264,22 @@ pub(crate) fn first_tick(master: &Observation) -> u64 {
     if had_one { master.unix_ms / 1000 } else { 1 }
 }
 
-/// The lowest tick that the newest snapshot of a master can have, if it has `tick` now. 0 if it has
-/// saved none in this run, does not say so (before Redis 7.0), or would load an append-only file.
-pub(crate) fn saved_tick(master: &Observation, tick: u64) -> u64 {
+/// For how long Linux keeps writes in memory by default, in seconds and so in ticks. A power cut
+/// can take that much from an append-only file.
+pub(crate) const WRITEBACK_S: u64 = 35;
+
+/// The lowest tick that the file from which a server would start can have, if it has `tick` now. 0
+/// if it has saved none in this run, or does not say so (a snapshot before Redis 7.0).
+pub(crate) fn saved_tick(server: &Observation, tick: u64) -> u64 {
     // The poll may be two seconds old, and its times are rounded.
     const SLACK_S: u64 = 4;
-    let Info { process, persistence: disk, .. } = &master.info;
+    let Info { process, persistence: disk, .. } = &server.info;
+    if server.has_aof() {
+        // After a sync, the file has the former data until it is rewritten.
+        let is_behind = [disk.is_rewriting, disk.is_rewrite_due].contains(&Some(true));
+        let is_current = !is_behind && disk.is_last_append_ok == Some(true);
+        return if is_current { tick.saturating_sub(WRITEBACK_S) } else { 0 };
+    }
     let age_s = || {
         disk.saves.filter(|saves| *saves > 0 && disk.has_aof == Some(false))?;
         let since = (process.unix_us? / 1_000_000).checked_sub(disk.last_save_unix_s?)?;
@@ -315,6 +325,16 @@ mod tests {
             saved_tick(&Observation::with_fields(&info), 500)
         };
         assert_eq!([tick(990), tick(900)], [486, 0]);
+    }
+
+    #[test]
+    fn an_append_only_file_is_recent_unless_it_is_rewritten_or_cannot_be_written() {
+        let tick = |fields: &str| {
+            saved_tick(&Observation::with_fields(&format!("aof_enabled:1 {fields}")), 500)
+        };
+        assert_eq!(tick("aof_last_write_status:ok"), 465);
+        assert_eq!(tick("aof_last_write_status:err"), 0);
+        assert_eq!(tick("aof_last_write_status:ok aof_rewrite_scheduled:1"), 0);
     }
 
     #[test]

@@ -105,7 +105,7 @@ fn sync(inputs: Inputs<'_>, server: &pb::Server, whom: &str) -> Decided<Vec<Acti
     let Inputs { group, memory, facts } = inputs;
     let Ok(seen) = facts.server(&server.address)? else { return Ok(Vec::new()) };
     let Ok(master) = facts.server(&group.master.address)? else { return Ok(Vec::new()) };
-    // It has saved newer data since, so someone has put this snapshot there.
+    // It has saved newer data since, so someone has put this file there.
     let saved_tick = memory.server(&server.address).saved_tick;
     let is_restored = seen.is_master() && (1..saved_tick).contains(&seen.tick);
     let superseded = gate::superseded(group, server, seen, master).filter(|_| !is_restored);

@@ -5,18 +5,11 @@ use std::time::Duration;
 use codis_problems::{Reason, reason};
 use codis_proto::meta::v1 as pb;
 
-use crate::failover::decide::lineage::{has_started_empty, lead, may_evict};
+use crate::failover::decide::lineage::{WRITEBACK_S, has_started_empty, lead, may_evict};
 use crate::failover::decide::loss::{ORDINARY_MAX, is_large};
 use crate::failover::group::Group;
 use crate::server::Observation;
 use crate::server::recency::Recency;
-
-/// For how long Linux keeps writes in memory by default, in seconds and so in ticks. A power cut
-/// can take that much from an append-only file. A server that lacks more is kept.
-const WRITEBACK_S: u64 = 35;
-
-/// For how long Redis delays a write to its append-only file while the disk is busy, in ticks.
-const APPEND_DELAY_S: u64 = 2;
 
 /// A smaller difference between the keys of two servers is no sign that one has missed a flush.
 const FLUSHED_KEYS_MIN: u64 = 100;
@@ -120,8 +113,8 @@ pub(super) fn extra(
     let has_more_keys = own_keys > successor + successor / 10;
     // An operator undoes a flush by cutting it out of the append-only file, whose tick stays.
     let has_missed_flush = !seen.is_admitted && own_keys >= 2 * successor + FLUSHED_KEYS_MIN;
-    let has_whole_aof = seen.has_aof() && seen.tick + APPEND_DELAY_S >= deposed.tick;
-    let may_be_claimed = !(snapshot.is_unclaimed || snapshot.is_of_sync || has_whole_aof);
+    let may_be_claimed = !(snapshot.is_unclaimed || snapshot.is_of_sync);
+    let has_all_confirmed = (seen.tick, seen.acks) >= (deposed.tick.max(1), deposed.acks);
     // Its own snapshot would name a history of the group. An append-only file names none.
     let may_be_own = seen.group != 0
         || has_started_empty(seen)
@@ -131,7 +124,7 @@ pub(super) fn extra(
         // The process that was the master has nothing but the common history.
         Some(_) if seen.is_admitted => None,
         None if has_missed_flush => Some(Extra::Restored { keys, successor }),
-        None if seen.tick >= deposed.tick.max(1) => Some(Extra::Unknown),
+        None if has_all_confirmed => Some(Extra::Unknown),
         _ if keys == 0 => None,
         _ if has_more_keys => Some(Extra::Restored { keys, successor }),
         None if seen.has_lost_tick() && may_be_own => Some(Extra::Unknown),
@@ -177,7 +170,7 @@ mod tests {
 
     fn seen(tick: u64, info: &str) -> Observation {
         let seen = Observation::with_fields(&format!("role:master {info}"));
-        Observation { tick, marks: Some(Marks::default()), ..seen }
+        Observation { tick, acks: 7, marks: Some(Marks::default()), ..seen }
     }
 
     #[test]
@@ -187,9 +180,9 @@ mod tests {
             "master_replid:new master_repl_offset:900 master_replid2:old second_repl_offset:501 \
              db0:keys=10",
         );
-        let deposed = pb::Deposed { tick: 50, ..pb::Deposed::default() };
+        let deposed = pb::Deposed { tick: 50, acks: 7, ..pb::Deposed::default() };
         let last = |keys| Some(Extra::LastSnapshot { keys });
-        let older = |keys| Some(Extra::Older { keys });
+        let aof = "master_replid:other db0:keys=11 aof_enabled:1";
         let restored = |keys| Some(Extra::Restored { keys, successor: 10 });
         let running = |seen| Observation { is_admitted: true, ..seen };
         let cache = "master_replid:other db0:keys=5 maxmemory_policy:allkeys-lfu";
@@ -207,8 +200,8 @@ mod tests {
             (seen(0, &format!("{cache} aof_enabled:0")), Some(Extra::Foreign { keys: 5 }), true),
             (seen(0, "master_replid:other db0:keys=5"), Some(Extra::Foreign { keys: 5 }), true),
             (seen(20, "master_replid:other db0:keys=11"), last(11), true),
-            (seen(47, "master_replid:other db0:keys=11 aof_enabled:1"), last(11), true),
-            (seen(48, "master_replid:other db0:keys=11 aof_enabled:1"), older(11), false),
+            (seen(49, aof), last(11), true),
+            (Observation { acks: 6, ..seen(50, aof) }, last(11), true),
             (seen(50, "master_replid:other db0:keys=119"), Some(Extra::Unknown), false),
             (seen(50, "master_replid:other db0:keys=120"), restored(120), true),
             (seen(20, "master_replid:other db0:keys=12"), restored(12), true),

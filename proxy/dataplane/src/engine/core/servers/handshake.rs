@@ -353,6 +353,7 @@ impl Core {
             ));
         }
         let epoch = self.routes.topology.epoch;
+        let fence = self.with_lost_fence(backend, fence, &present);
         if fence > epoch {
             self.backends[backend].fenced = fence;
             self.emit(Event::FencedOut(address));
@@ -380,6 +381,20 @@ impl Core {
             ));
         }
         self.pass_run(backend, run, group).inspect_err(|_| self.note_no_service(backend))
+    }
+
+    /// The fence that counts. A server can lose its fence in a restart. That must not let a proxy
+    /// in again which knows that its topology is outdated, and cannot get a newer one.
+    fn with_lost_fence(&mut self, backend: BackendId, fence: u64, run: &str) -> u64 {
+        let target = &self.backends[backend];
+        if target.retired {
+            return fence;
+        }
+        let ahead = &mut self.routes.servers[usize::from(target.server)].health.fence_ahead;
+        if fence > self.routes.topology.epoch {
+            *ahead = (fence, run.into());
+        }
+        if self.is_cut_off && *ahead.1 != *run { fence.max(ahead.0) } else { fence }
     }
 
     /// The replies of another process, or of one that loads its data, count as silence.
@@ -420,9 +435,11 @@ impl Core {
         if is_right {
             return Ok(());
         }
-        Err("the server was restarted: it is not used until the leader of the metadata group has \
-             checked its data"
-            .to_owned())
+        let hint = if self.is_cut_off { ", and this proxy reaches no leader" } else { "" };
+        Err(format!(
+            "the server was restarted: it is not used until the leader of the metadata group has \
+             checked its data{hint}"
+        ))
     }
 
     /// Completes a successful handshake.
