@@ -379,7 +379,9 @@ pub(super) async fn rest(world: &Shared, seed: u64, plan: Plan) -> bool {
 fn sync_kept(world: &mut World) {
     let is_kept = |server: &&pb::Server| {
         let why = server.sync_failure_code.clone().map(Reason::from);
-        let is_brief = why.is_some_and(|it| it.is(reasons::Code::KeptBriefly));
+        // A sync fails if it begins before the state has the new process, and is then repeated.
+        let codes = [reasons::Code::KeptBriefly, reasons::Code::OtherProcess];
+        let is_brief = why.is_some_and(|it| codes.into_iter().any(|code| it.is(code)));
         let seen = world.servers[&server.address].seen();
         server.deposed.as_ref().is_some_and(|it| {
             let has_jumped = (seen.tick..it.tick).contains(&(YEAR_2027_MS / 1000 - 1));
