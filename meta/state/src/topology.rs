@@ -103,7 +103,7 @@ fn group(data: &pb::State, group: &pb::Group, is_used: bool) -> Option<pb::Topol
         failing_over: data.version >= version::V5 && promotion::parks(group) && is_failover,
         copies: Vec::new(),
         has_auto_acks: (data.version >= version::V7).then_some(is_auto),
-        checks_run: data.version >= version::V7 && in_sync::acks(data, group) > 0,
+        checks_run: data.version >= version::V7,
     })
 }
 

@@ -281,6 +281,8 @@ fn a_proxy_that_has_missed_the_first_replica_writes_nothing_to_the_replaced_mast
     let mut servers = [Redis::start(), Redis::start()];
     let admin = beside(Path::new(PROXY), "codis-admin");
     let mut cluster = patient(MemberOptions::founders(&meta(), 1), &admin, "");
+    // Even such a group may lose only the writes of the moment of a failure.
+    cluster.admin.run("config set write_acks=0");
     cluster.add_group(1, &[servers[0].address()], 0..=1023);
     cluster.add_proxies(1, &cluster.proxy_options(Path::new(PROXY)).shards(1));
     assert_eq!(cluster.proxies[0].client().run("SET key old"), Value::ok());

@@ -67,13 +67,13 @@ fn proxies_are_told_how_many_replicas_must_have_a_write() {
 }
 
 #[test]
-fn proxies_use_any_process_of_a_master_only_in_an_asynchronous_group() {
+fn proxies_check_the_process_of_a_master_also_in_an_asynchronous_group() {
     let mut cluster = Cluster::with_groups(3);
     cluster.ok(write_acks(2, Some(0)));
     let caches = [(3, true)].into();
     cluster.ok(pb::command::Change::ServersSeen(pb::ServersSeen { caches, ..Default::default() }));
     let checks = cluster.state.topology().groups.iter().map(|group| group.checks_run);
-    assert_eq!(Vec::from_iter(checks), [true, false, false]);
+    assert_eq!(Vec::from_iter(checks), [true; 3]);
 }
 
 #[test]

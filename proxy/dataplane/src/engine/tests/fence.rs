@@ -389,27 +389,6 @@ fn a_master_without_replicas_must_be_the_process_of_the_topology_or_be_admitted(
 }
 
 #[test]
-fn a_restart_that_loses_the_fence_lets_no_cut_off_proxy_in_again() {
-    for (is_cut_off, is_restarted) in [(true, true), (true, false), (false, true)] {
-        let mut rig = Rig::new(following());
-        rig.engine.on_cut_off(is_cut_off);
-        let backend = rig.backend("a:1", 0);
-        let run = if is_restarted { "one" } else { "two" };
-        let server = usize::from(rig.engine.core.backends[backend].server);
-        rig.fence = fence(9, "two", 1);
-        rig.reconnect();
-        let ahead = &mut rig.engine.core.routes.servers[server].health.fence_ahead;
-        assert_eq!(*ahead, (9, "two".into()));
-        ahead.1 = run.into();
-        rig.fence = "$-1\r\n".into();
-        rig.to(rig.engine.core.now_us + 2_000_000);
-        rig.serve();
-        let backend = rig.backend("a:1", 0);
-        assert_eq!(rig.is_ready(backend), !(is_cut_off && is_restarted));
-    }
-}
-
-#[test]
 fn a_plain_fence_counts_only_with_a_topology_that_the_first_release_has_persisted() {
     for has_plain_fences in [true, false] {
         let mut settings = following();

@@ -17,8 +17,8 @@
 //! the fence, see [`codis_conventions::fence`]. A restarted master may have less data than its
 //! replicas, so it serves no requests until the leader has compared them. It has also lost its
 //! fence, and may have been replaced since this proxy's topology. So the master of another group
-//! needs that admission too, unless the topology names its process, or the group is asynchronous.
-//! A run id that was accepted once stays accepted, because the fence may be flushed.
+//! needs that admission too, unless the topology names its process. A run id that was accepted once
+//! stays accepted, because the fence may be flushed.
 //!
 //! A server whose data belongs to another group is not used: the address may have been given to
 //! another machine. A host name may lead to any process, so it must be the one that the topology
@@ -353,7 +353,6 @@ impl Core {
             ));
         }
         let epoch = self.routes.topology.epoch;
-        let fence = self.with_lost_fence(backend, fence, &present);
         if fence > epoch {
             self.backends[backend].fenced = fence;
             self.emit(Event::FencedOut(address));
@@ -381,20 +380,6 @@ impl Core {
             ));
         }
         self.pass_run(backend, run, group).inspect_err(|_| self.note_no_service(backend))
-    }
-
-    /// The fence that counts. A server can lose its fence in a restart. That must not let a proxy
-    /// in again which knows that its topology is outdated, and cannot get a newer one.
-    fn with_lost_fence(&mut self, backend: BackendId, fence: u64, run: &str) -> u64 {
-        let target = &self.backends[backend];
-        if target.retired {
-            return fence;
-        }
-        let ahead = &mut self.routes.servers[usize::from(target.server)].health.fence_ahead;
-        if fence > self.routes.topology.epoch {
-            *ahead = (fence, run.into());
-        }
-        if self.is_cut_off && *ahead.1 != *run { fence.max(ahead.0) } else { fence }
     }
 
     /// The replies of another process, or of one that loads its data, count as silence.

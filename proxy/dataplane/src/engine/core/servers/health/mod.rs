@@ -60,8 +60,6 @@ pub(crate) struct Health {
     renewal: Renewal,
     /// The run id with which it was last accepted, if it is a master that had to be admitted.
     pub(crate) run: Box<str>,
-    /// The last fence that was ahead of this shard's topology, and the run that had it.
-    pub(crate) fence_ahead: (u64, Box<str>),
     /// Why it counts as not responding, until it responds.
     pub(crate) silence: Option<String>,
     /// When it last refused a connection, and why.
