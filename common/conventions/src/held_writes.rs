@@ -3,12 +3,18 @@
 //! A proxy reports the *claims* of such writes to the leader, which sends those of all proxies to
 //! each of them. A claim has the checksum of a user's name in its high half, and that of a key in
 //! its low half.
+//!
+//! Claims cannot protect the writes of a proxy that hangs or is cut off. So a proxy that has held
+//! such writes for long asks the leader whether their release is late, and fails them if it is.
 
 use std::time::Duration;
 
 /// How long claims count after they were last heard of. Nobody waits longer for a proxy or a leader
 /// that hangs.
 pub const LEASE: Duration = Duration::from_millis(1500);
+
+/// A proxy that has not heard of a topology within this time is late.
+pub const PROMPT: Duration = Duration::from_secs(1);
 
 /// The checksum that stands for all keys.
 pub const ANY_KEY: u32 = u32::MAX;

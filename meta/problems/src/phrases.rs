@@ -127,6 +127,9 @@ table! { ();
         "group {group}: the change of its master was abandoned: {reason}" "组 {group}：主节点未切换：{reason}";
     PromotionFinished { group } "group {group}: the change of its master is over" "组 {group}：主节点切换已完成";
     SyncQueued { server } "{server} will be synced" "{server} 将被同步";
+    SyncQueuedAfterSave { server }
+        "{server} will be synced, after the leader has saved its data in the folder `replaced` of data_dir"
+        "领导者将 {server} 的数据保存到 data_dir 的 `replaced` 文件夹后，它将被同步";
     SyncBegun { server } "{server} is being synced" "{server} 正在同步";
     SyncFinished { server } "{server} is synced" "{server} 已同步";
     SyncFailed { server, reason } "{server} is not synced: {reason}" "{server} 未能同步：{reason}";

@@ -237,6 +237,18 @@ table! { ();
         "它被保留 {minutes} 分钟，因为它以自己较旧的数据启动，有 {keys} 个键。如果它是崩溃了，请等待，\
          或运行 `codis-admin group sync --addr {quoted} --confirm`。如果是您恢复了这些数据，\
          请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`，这会放弃该组较新的数据";
+    KeptUnsaved { reason, group, quoted }
+        "it is kept, because it has started from a file, and the leader cannot save that data: {reason}. If it has \
+         crashed, run `codis-admin group sync --addr {quoted} --confirm`. If you have restored that data, run \
+         `codis-admin group promote --gid {group} --addr {quoted} --force`, which gives up the group's newer data"
+        "它被保留，因为它是从文件启动的，而领导者无法保存这些数据：{reason}。如果它是崩溃了，\
+         请运行 `codis-admin group sync --addr {quoted} --confirm`。如果是您恢复了这些数据，\
+         请运行 `codis-admin group promote --gid {group} --addr {quoted} --force`，这会放弃该组较新的数据";
+    SaveInterrupted { reason }
+        "the leader was saving its data before the sync, and will try again: {reason}"
+        "领导者在同步之前保存其数据时被中断，稍后会重试：{reason}";
+    NoRoomToSave { folder }
+        "{folder} would take over half of the free space" "{folder} 将占用超过一半的可用空间";
     Fetch { cli } "`{cli} --rdb kept.rdb`" "`{cli} --rdb kept.rdb` 命令";
     SaveAndCopy { cli } "`{cli} SAVE`, then copy its file" "`{cli} SAVE`，再复制其文件";
     NothingExtra {} "nothing that its successor lacks" "的数据继任者都有";

@@ -71,8 +71,8 @@ pub use server::findings::FINDINGS;
 pub use server::problems::{is_misdirected, is_serving, remarks};
 pub use server::versions::{can_follow, can_restore};
 pub use server::{
-    Backlog, Guard, HealthCheck, Lag, Marks, Masters, Mismatch, Observation, Offset, Polled,
-    ProcessAt, Processes, Repair, Reply, ServerError, Servers, info_of,
+    Backlog, Guard, HealthCheck, Lag, Marks, Masters, Mismatch, NotSaved, Observation, Offset,
+    Polled, ProcessAt, Processes, Repair, Reply, ServerError, Servers, info_of,
 };
 pub use timeouts::Timeouts;
 

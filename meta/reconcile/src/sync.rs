@@ -4,9 +4,12 @@
 //! that was read just before. The master gets the order first, and the replica receives it with the
 //! data. So once the sync is over, no former leader can change the replica. A promotion that begins
 //! later has a newer epoch.
+//!
+//! Some syncs first save the server's data. If the leader cannot store it, the server is kept.
 
 use std::time::Duration;
 
+use codis_conventions::shell::word;
 use codis_problems::{Code, Reason, reason};
 use codis_proto::meta::v1 as pb;
 use pb::command::Change;
@@ -18,9 +21,9 @@ use super::failover::decide::sync::{SyncStep, decide};
 use super::failover::gate::{Expendable, Objection};
 use super::failover::group::Group;
 use super::failover::{act, observe};
-use super::server::{Guard, Marks, Masters, Observation, Polled, ServerError};
+use super::server::{Guard, Marks, Masters, NotSaved, Observation, Polled, ServerError};
 use crate::failover::inquiry;
-use crate::leader::member::{Lost, Member};
+use crate::leader::member::{IDLE_MAX, Lost, Member};
 use crate::timeouts;
 
 /// How often to check a server that is being filled.
@@ -64,6 +67,8 @@ struct Attempt {
     order: u64,
     /// The server has been told to follow the master.
     told: bool,
+    /// This leader has saved the server's data.
+    is_saved: bool,
     /// The last progress of the server, and when it was made.
     progress: (Option<u64>, Option<u64>, bool),
     since: Instant,
@@ -77,6 +82,7 @@ impl Attempt {
         Attempt {
             order,
             told: false,
+            is_saved: false,
             progress: (None, None, false),
             since: Instant::now(),
             failure,
@@ -165,6 +171,14 @@ async fn turn<M: Member, S: Masters>(
     seen.inspect(|seen| attempt.note(seen, facts.poll().get(&group.master.address)));
     let objection = match (step, seen) {
         (Ok(SyncStep::Done), _) => return Ok(Some(Ok(()))),
+        (Ok(SyncStep::Follow(expendable)), Some(seen))
+            if server.sync.is_some_and(|it| it.saves_data)
+                && !attempt.is_saved
+                && seen.is_master() =>
+        {
+            // The server is told to follow in the next turn, after another look at the state.
+            return Ok(save(context, running, &expendable, attempt).await?.map(Err));
+        }
         (Ok(SyncStep::Follow(expendable)), Some(seen)) => {
             let followed = follow(context, running, &expendable, seen).await?;
             attempt.told |= followed.is_ok();
@@ -186,6 +200,48 @@ async fn turn<M: Member, S: Masters>(
     Ok(stuck.then(|| {
         Err(reason!(NoProgress { time: format!("{patience:?}"), reason: attempt.failure }))
     }))
+}
+
+/// Saves the server's data, unless its sync ends first. Returns the reason if that has failed.
+async fn save<M: Member, S: Masters>(
+    context: &Context<M, S>,
+    Running { group, server, order }: &Running,
+    expendable: &Expendable,
+    attempt: &mut Attempt,
+) -> Result<Option<Reason>, Lost> {
+    let saved = tokio::select! {
+        biased;
+        ended = end(&context.member, group.id, *order) => return ended.map(|()| None),
+        saved = context.servers.save(expendable.process()) => saved,
+    };
+    (attempt.is_saved, attempt.since) = (saved.is_ok(), Instant::now());
+    match saved {
+        Ok(()) => Ok(None),
+        Err(NotSaved::Server(reason)) => Ok(Some(reason!(SaveInterrupted { reason }))),
+        Err(NotSaved::Leader(reason)) => {
+            let (group, quoted) = (group.id, word(&server.address));
+            let why = reason!(KeptUnsaved { reason, group, quoted });
+            let kept_code = [(server.address.clone(), why.clone().into())].into();
+            let seen = pb::ServersSeen { kept_code, ..Default::default() };
+            let _ = context.member.step(Change::ServersSeen(seen), 0).await?;
+            Ok(Some(why))
+        }
+    }
+}
+
+/// Waits until a sync no longer runs.
+async fn end(member: &impl Member, id: u32, order: u64) -> Result<(), Lost> {
+    let runs = move |state: &pb::State| match Task::of(state, id) {
+        Some(Task::Run(running)) => running.order == order,
+        Some(Task::Begin { .. }) | None => false,
+    };
+    loop {
+        let applied = member.applied();
+        if !member.read_stale(runs).await? {
+            return Ok(());
+        }
+        member.applied_beyond(applied, IDLE_MAX).await;
+    }
 }
 
 /// Writes the order on the master, and makes the server follow it.

@@ -225,6 +225,9 @@ pub fn describe(change: &Change) -> Phrase {
             phrase!(PromotionAborted { group: it.group, reason: it.reason_code })
         }
         Change::GroupPromoteFinish(it) => phrase!(PromotionFinished { group: it.group }),
+        Change::GroupSyncBegin(it) if it.saves_data => {
+            phrase!(SyncQueuedAfterSave { server: it.address })
+        }
         Change::GroupSyncBegin(it) => phrase!(SyncQueued { server: it.address }),
         Change::GroupSyncAdvance(it) => phrase!(SyncBegun { server: it.address }),
         Change::GroupSyncFinish(it) => match &it.failure_code {

@@ -201,7 +201,7 @@ pub(super) fn set_address(
         };
         let replicas = group.servers[1..].iter().filter(follows).map(|it| it.address.clone());
         for address in Vec::from_iter(replicas) {
-            sync::begin(data, &pb::GroupSyncBegin { address, run_id: String::new() })?;
+            sync::begin(data, &pb::GroupSyncBegin { address, ..Default::default() })?;
         }
         if position == 0 && data.version >= version::V6 {
             let syncs = get_mut(data, id).servers.iter_mut().flat_map(|it| &mut it.sync);

@@ -104,7 +104,7 @@ pub(super) fn take(data: &mut pb::State, change: &pb::SpareUse) -> Result<(), Re
         match change.syncs {
             true => sync::begin(
                 data,
-                &pb::GroupSyncBegin { address: add.address, run_id: String::new() },
+                &pb::GroupSyncBegin { address: add.address, ..Default::default() },
             ),
             false => Ok(()),
         }

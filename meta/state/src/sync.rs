@@ -7,7 +7,7 @@
 use super::address::{self, Kind};
 use super::operations::{self, Scope, Wanted};
 use super::refusal::Refusal;
-use super::version::V5;
+use super::version::{V5, V7};
 use super::{groups, identity, reasons};
 use codis_proto::meta::v1 as pb;
 use pb::RefusalCode as Code;
@@ -62,10 +62,10 @@ pub(super) fn begin(data: &mut pb::State, change: &pb::GroupSyncBegin) -> Result
     };
     identity::check_run(&change.address, &run_id)?;
     data.order_last += 1;
-    let order = data.order_last;
+    let (order, saves_data) = (data.order_last, change.saves_data && data.version >= V7);
     let server = server_mut(data, at);
     server.expendable_run = run_id;
-    server.sync = Some(pb::Sync { order, ..pb::Sync::default() });
+    server.sync = Some(pb::Sync { order, saves_data, ..pb::Sync::default() });
     if let Some(deposed) = &mut server.deposed {
         deposed.kept = false;
     }

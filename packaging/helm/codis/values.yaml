@@ -96,6 +96,8 @@ meta:
   adminAddr: "[::]:18080"
   # More lines for meta.toml: docs/reference/member-settings.md.
   config: ""
+  # A crashed master rejoins by itself only if two of its snapshots would fit here:
+  # docs/operating/failover.md#saved-data.
   storage: 1Gi
   storageClass: ""
   resources:

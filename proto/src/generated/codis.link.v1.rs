@@ -101,7 +101,7 @@ pub struct ProxyMessage {
     /// Only with `register`: its newest topology, which may be newer than a restored backup.
     #[prost(message, optional, tag = "8")]
     pub last_topology: ::core::option::Option<super::super::meta::v1::Topology>,
-    #[prost(oneof = "proxy_message::Body", tags = "1, 2, 3, 4, 6, 9, 10, 11, 12")]
+    #[prost(oneof = "proxy_message::Body", tags = "1, 2, 3, 4, 6, 9, 10, 11, 12, 13")]
     pub body: ::core::option::Option<proxy_message::Body>,
 }
 /// Nested message and enum types in `ProxyMessage`.
@@ -126,6 +126,8 @@ pub mod proxy_message {
         Demand(super::Demand),
         #[prost(message, tag = "12")]
         HeldWrites(super::HeldWrites),
+        #[prost(message, tag = "13")]
+        Lateness(super::Lateness),
     }
 }
 /// Writes that wait at a barrier after their clients have closed. A retry at any proxy waits for
@@ -137,6 +139,16 @@ pub struct HeldWrites {
     /// 0xffffffff stands for all keys.
     #[prost(fixed64, repeated, tag = "1")]
     pub claims: ::prost::alloc::vec::Vec<u64>,
+}
+/// A proxy asks this before a new topology releases such writes, and the leader answers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Lateness {
+    /// The topology that holds them.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// In the answer: other proxies may have run retries meanwhile.
+    #[prost(bool, tag = "2")]
+    pub is_late: bool,
 }
 /// Lua scripts that clients may call by their digests. A proxy sends those that it has learned, and
 /// the leader passes them on to all proxies. Both begin a stream with all that they know.
@@ -687,7 +699,7 @@ pub struct Done {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberMessage {
-    #[prost(oneof = "member_message::Body", tags = "1, 2, 3, 4, 10, 20, 21, 22, 23")]
+    #[prost(oneof = "member_message::Body", tags = "1, 2, 3, 4, 10, 20, 21, 22, 23, 24")]
     pub body: ::core::option::Option<member_message::Body>,
 }
 /// Nested message and enum types in `MemberMessage`.
@@ -715,6 +727,8 @@ pub mod member_message {
         Shares(super::Shares),
         #[prost(message, tag = "23")]
         HeldWrites(super::HeldWrites),
+        #[prost(message, tag = "24")]
+        Lateness(super::Lateness),
     }
 }
 /// An operator's order to this proxy, which replies with Done.

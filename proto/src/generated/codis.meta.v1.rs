@@ -1441,6 +1441,9 @@ pub struct Sync {
     /// version 6.
     #[prost(bool, tag = "3")]
     pub has_new_address: bool,
+    /// The leader first saves the server's data in a file. Since cluster version 7.
+    #[prost(bool, tag = "4")]
+    pub saves_data: bool,
 }
 /// A promotion of a replica to master.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2954,6 +2957,9 @@ pub struct GroupSyncBegin {
     /// 5.
     #[prost(string, tag = "2")]
     pub run_id: ::prost::alloc::string::String,
+    /// As in Sync.
+    #[prost(bool, tag = "3")]
+    pub saves_data: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupSyncAdvance {

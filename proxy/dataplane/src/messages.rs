@@ -253,6 +253,9 @@ pub enum ShardMessage {
     },
     /// Whether the proxy is cut off from its metadata group.
     CutOff(bool),
+    /// The next topology comes late, so retries may have overtaken the held writes of closed
+    /// clients.
+    Overtaken,
     /// The server at this address is busy with a command of another shard, which explains its
     /// silence.
     Busy(Address),

@@ -83,6 +83,8 @@ pub struct Tenure {
     pub is_stranded: bool,
     /// A replica is taking over, without the master's help.
     pub is_failing_over: bool,
+    /// A replica is taking over, with or without the master's help.
+    pub is_promoting: bool,
 }
 
 /// One master and its replicas.
@@ -202,6 +204,12 @@ impl Topology {
             rules: Rules::default(),
             users: CentralUsers::unknown(),
         }
+    }
+
+    /// Whether requests for some slots wait for a newer topology.
+    #[must_use]
+    pub fn holds_requests(&self) -> bool {
+        self.slots.iter().any(|it| it.locked || matches!(it.state, SlotState::Preparing { .. }))
     }
 
     /// The group at `index`.

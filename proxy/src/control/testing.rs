@@ -177,7 +177,9 @@ impl FakeShard {
             ShardMessage::Resolved { backend, result } => Seen::Resolved(backend, result),
             ShardMessage::Settings(config) => Seen::Settings(config),
             ShardMessage::Topology(topology) => Seen::Topology(topology),
-            ShardMessage::CutOff(_) | ShardMessage::NameMoved(_) => return,
+            ShardMessage::CutOff(_) | ShardMessage::Overtaken | ShardMessage::NameMoved(_) => {
+                return;
+            }
             ShardMessage::HoldWrites { .. } | ShardMessage::ReleaseWrites { .. } => return,
             ShardMessage::View(_) | ShardMessage::Header(..) => return,
             ShardMessage::Busy(address) => Seen::Busy(address),

@@ -23,6 +23,7 @@ mod differential;
 mod encrypted;
 mod failovers;
 mod functions;
+mod held_writes;
 mod imports;
 mod members;
 mod modes;

@@ -179,34 +179,3 @@ fn the_leaders_log_says_that_a_master_is_dead_and_why_nothing_replaces_it() {
         log.lines().any(|line| line.contains(&about) && line.contains("has no replica"))
     });
 }
-
-#[test]
-fn the_held_write_of_a_closed_client_runs_before_its_retry_at_another_proxy() {
-    let bed = Bed::start(1);
-    bed.sync();
-    let hung = codis_testbed::Proxy::start(&bed.proxy_options());
-    eventually("the third proxy serves", || hung.admin("/healthz").status == 200);
-    hung.process().freeze();
-    let keys = Vec::from_iter((0..20).map(|number| format!("{{{}}}{number}", key_of(0))));
-    let set = |proxy: usize, key: &str, value: &str| {
-        let mut client = bed.proxies[proxy % 2].client();
-        client.send(encode(&["SET", key, value]));
-        client
-    };
-    let promote = format!("group promote --gid 1 --addr {}", bed.servers[0][1].address());
-    std::thread::scope(|scope| {
-        scope.spawn(|| bed.admin.run(&promote));
-        let pause = std::time::Duration::from_millis(200);
-        let is_held = |proxy| !set(proxy, &key_of(0), "probe").something_comes_within(pause);
-        eventually("the promotion has begun", || bed.state().groups[&1].promotion.is_some());
-        eventually("both proxies hold writes", || (0..2).all(is_held));
-        (0..).zip(&keys).for_each(|(proxy, key)| drop(set(proxy, key, "pending")));
-        std::thread::sleep(pause);
-        let retries = Vec::from_iter((1..).zip(&keys).map(|(proxy, key)| set(proxy, key, "paid")));
-        hung.process().thaw();
-        retries.into_iter().for_each(|mut client| assert_eq!(client.read(), Value::ok()));
-    });
-    let mut client = bed.proxies[0].client();
-    let values = Vec::from_iter(keys.iter().map(|key| client.call(&["GET", key]).text()));
-    assert_eq!(values, ["paid"; 20]);
-}

@@ -113,6 +113,7 @@ pub async fn run_plan(
         node.clone(),
         plan.product_auth.expose().to_owned(),
         plan.servers.clone(),
+        &plan.data_dir,
     );
     let (servers, others) = (Arc::new(driver), peers.clone());
     let password = plan.product_auth.expose().to_owned();

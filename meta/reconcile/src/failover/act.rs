@@ -9,6 +9,7 @@ use std::time::Duration;
 use codis_problems::{Problem, Reason, ToReason as _, problem, reason};
 use codis_proto::meta::v1 as pb;
 use codis_state::recovery;
+use codis_state::version::V7;
 use futures_util::future::join_all;
 use pb::command::Change;
 use tokio::time::Instant;
@@ -280,9 +281,11 @@ pub(crate) async fn begin_sync<M: Member, S>(
     context: &Context<M, S>,
     server: &Superseded,
 ) -> Result<(), Lost> {
+    let can_save = context.member.read_stale(|state| state.version >= V7).await?;
     let begin = pb::GroupSyncBegin {
         address: server.process().address.into(),
         run_id: server.process().run_id.into(),
+        saves_data: server.saves_data && can_save,
     };
     record(context, Change::GroupSyncBegin(begin)).await
 }

@@ -1,6 +1,7 @@
 //! Starts the reconciler of a member, and runs the member's calls on it.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use codis_client::{Dialer, Net};
@@ -25,6 +26,7 @@ use crate::membership::join::{self, Fit};
 use crate::membership::spares::{self, Reset};
 use crate::membership::{release, take_over};
 use crate::moves::{self, KeySample, SlotWeight};
+use crate::redis::replaced_data;
 use crate::redis::servers::RedisServers;
 use crate::sentinels::{self, SentinelSeen};
 use crate::server::{Observation, Polled, Servers};
@@ -43,17 +45,23 @@ pub struct Reconciler {
 /// `product_auth` is the password of the Redis servers, empty if they have none. `dialer` makes the
 /// connections to them. Must be called within a tokio runtime.
 #[must_use]
-pub fn start(node: Node, product_auth: String, dialer: Dialer) -> Reconciler {
+pub fn start(node: Node, product_auth: String, dialer: Dialer, data_dir: &Path) -> Reconciler {
     let servers =
         || RedisServers::new(product_auth.clone()).through(dialer.clone()).of_member(node.clone());
-    let (servers, settings) = (servers(), Arc::new(ServerSettings::new(servers())));
+    let replaced = data_dir.join(replaced_data::FOLDER);
+    // Messages name it.
+    let replaced = std::path::absolute(&replaced).unwrap_or(replaced);
+    let (servers, settings) =
+        (servers().saving_in(replaced.clone()), Arc::new(ServerSettings::new(servers())));
     let context = Arc::new(Context::new(node, servers, dialer));
     let (own, mut tasks) = (Arc::clone(&context), JoinSet::new());
     tasks.spawn(context.member.clone().drive(super::Reconcile {
         context: Arc::clone(&context),
         settings: Arc::clone(&settings),
         password: product_auth,
+        term: 0,
     }));
+    tasks.spawn(replaced_data::expire(replaced));
     // Also on a follower, which may have to lead while the name server is down.
     tasks.spawn(async move { own.dialer.names().follow(|| addresses(&own.member)).await });
     Reconciler { context, settings, _tasks: tasks }

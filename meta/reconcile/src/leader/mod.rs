@@ -16,7 +16,7 @@ use codis_proto::meta::v1 as pb;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::leader::member::{IDLE_MAX, Member};
 use crate::membership::misplaced;
@@ -31,11 +31,18 @@ use codis_raft::node::{Job, JobError, Node, Wake};
 /// The pause after the group did not answer.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// How long a new leader waits for proxies at most, and how often it checks. They try a member
+/// about once a second.
+const ARRIVAL_MAX: Duration = Duration::from_secs(2);
+const ARRIVAL_PAUSE: Duration = Duration::from_millis(20);
+
 /// The leader's work on servers. A pass lasts as long as its [`Era`].
 pub(crate) struct Reconcile {
     pub(crate) context: Arc<Context<Node, RedisServers>>,
     pub(crate) settings: Arc<ServerSettings>,
     pub(crate) password: String,
+    /// The term of the last pass.
+    pub(crate) term: u64,
 }
 
 impl Job for Reconcile {
@@ -43,7 +50,10 @@ impl Job for Reconcile {
 
     /// Commands that were sent before it is cancelled may still run, and are guarded.
     async fn run(&mut self, term: u64) -> Result<Wake, JobError> {
-        let Self { context, settings, password } = self;
+        if std::mem::replace(&mut self.term, term) != term {
+            await_proxies(&self.context).await;
+        }
+        let Self { context, settings, password, .. } = self;
         let (context, settings, password) = (&*context, &*settings, &*password);
         let Context { member, servers, dialer, exclusion, board, .. } = &**context;
         // A linearizable read: the leader must not act in an outdated role.
@@ -91,6 +101,27 @@ impl Job for Reconcile {
     async fn while_following(&mut self) {
         self.context.servers.close_others(|_| false);
         self.settings.close_connections();
+    }
+}
+
+/// Gives the proxies time to connect to a new leader, if they hold requests. They must know of each
+/// other's [held writes](codis_conventions::held_writes) before these are released.
+async fn await_proxies(context: &Context<Node, RedisServers>) {
+    let is_held = |slot: &pb::TopologySlot| {
+        slot.locked || !matches!(slot.kind(), pb::SlotKind::Stable | pb::SlotKind::Offline)
+    };
+    if !context.member.topology().borrow().slots.iter().any(is_held) {
+        return;
+    }
+    let online = |state: &pb::State| {
+        let online = state.proxies.values().filter(|it| it.presence() == pb::Presence::Online);
+        Vec::from_iter(online.map(|proxy| proxy.token.clone()))
+    };
+    let began = Instant::now();
+    let online = Member::read_stale(&context.member, online).await.unwrap_or_default();
+    let have_all_come = || online.iter().all(|token| context.reports.has_come_since(token, began));
+    while online.len() > 1 && !have_all_come() && began.elapsed() < ARRIVAL_MAX {
+        sleep(ARRIVAL_PAUSE).await;
     }
 }
 

@@ -259,6 +259,10 @@ impl Masters for RedisServers {
         &self.timeouts
     }
 
+    async fn save(&self, server: ProcessAt<'_>) -> Result<(), crate::NotSaved> {
+        self.save_snapshot(server).await
+    }
+
     fn retain(&self, known: impl Fn(&str) -> bool) {
         self.close_others(known);
     }

@@ -7,7 +7,7 @@
 //!
 //! The leader leaves traces on servers: its [`marks`] and their [`copies`], a few [`settings`], and
 //! in some cases a rewritten [`config_file`], which can override a [`password`]. [`needed`] lists
-//! the commands that servers must have.
+//! the commands that servers must have. [`replaced_data`] saves what a sync would destroy.
 
 pub(super) mod admission;
 pub(super) mod backlog;
@@ -21,6 +21,7 @@ mod observe;
 pub(super) mod password;
 mod proven;
 mod repair;
+pub(super) mod replaced_data;
 mod saved_user;
 pub(super) mod servers;
 pub(super) mod settings;

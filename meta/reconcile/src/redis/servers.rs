@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::future::Future;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use codis_client::Dialer;
@@ -40,6 +41,8 @@ pub(crate) struct RedisServers {
     pub(super) expected: Expected,
     pub(super) dialer: Dialer,
     pub(super) timeouts: Arc<Timeouts>,
+    /// The folder for [`super::replaced_data`].
+    pub(super) replaced: PathBuf,
     connections: Mutex<HashMap<String, Arc<AsyncMutex<Proven>>>>,
 }
 
@@ -47,9 +50,9 @@ impl RedisServers {
     /// `password` is empty if the servers have none.
     pub(crate) fn new(password: String) -> Self {
         let secret = secret_of(&password);
-        let (dialer, timeouts, connections) = Default::default();
+        let (dialer, timeouts, replaced, connections) = Default::default();
         let expected = Expected::Any;
-        Self { password, secret, expected, dialer, timeouts, connections }
+        Self { password, secret, expected, dialer, timeouts, replaced, connections }
     }
 
     /// The same servers, as the state of a member knows them.
@@ -76,6 +79,11 @@ impl RedisServers {
     /// The same servers, with connections made by `dialer`.
     pub(crate) fn through(self, dialer: Dialer) -> Self {
         Self { dialer, ..self }
+    }
+
+    /// The same servers, whose data is saved in `folder` before it is replaced.
+    pub(crate) fn saving_in(self, folder: PathBuf) -> Self {
+        Self { replaced: folder, ..self }
     }
 
     /// The same kind of connections, but without a password.

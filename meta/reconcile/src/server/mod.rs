@@ -332,6 +332,15 @@ pub trait Servers: Send + Sync + 'static {
     fn databases(&self, address: &str) -> impl Reply<Option<u32>>;
 }
 
+/// Why the data of a server was not saved.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NotSaved {
+    /// The server has not sent it. Another attempt may succeed.
+    Server(Reason),
+    /// The leader cannot read or store it.
+    Leader(Reason),
+}
+
 /// What the supervision of masters needs. See [`crate::failover`].
 pub trait Masters: Servers {
     /// Where every reply is recorded.
@@ -354,6 +363,9 @@ pub trait Masters: Servers {
     fn resolve_again(&self, _addresses: &[String]) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
+
+    /// Saves a snapshot of a server that follows no one on the leader's disk.
+    fn save(&self, server: ProcessAt<'_>) -> impl Future<Output = Result<(), NotSaved>> + Send;
 
     /// Makes a repair. Returns whether the server has accepted it.
     fn repair(&self, address: &str, repair: Repair) -> impl Reply<bool>;

@@ -279,7 +279,7 @@ async fn a_frozen_master_is_replaced_and_then_left_alone_if_so_configured() {
     assert_eq!(master.client().run("GET late").text(), "write");
     meta.ok(Change::GroupSyncBegin(pb::GroupSyncBegin {
         address: master.address(),
-        run_id: String::new(),
+        ..Default::default()
     }))
     .await;
     until("it is synced", async || is_linked(&master, &replica)).await;

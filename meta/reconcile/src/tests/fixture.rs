@@ -30,7 +30,7 @@ use codis_raft::node::{Node, NodeConfig, Stopper};
 pub(super) struct Meta {
     pub(super) node: Node,
     stopper: Option<Stopper>,
-    _folder: TempDir,
+    pub(super) folder: TempDir,
 }
 
 impl Drop for Meta {
@@ -46,7 +46,7 @@ impl Meta {
     pub(super) async fn start() -> Meta {
         let folder = TempDir::with_prefix("codis-drive-").expect("a temporary folder can be made");
         let (node, stopper) = member(folder.path());
-        let meta = Meta { node, stopper: Some(stopper), _folder: folder };
+        let meta = Meta { node, stopper: Some(stopper), folder };
         let product = pb::ProductCreate {
             name: "demo".to_owned(),
             cluster: 1,
@@ -84,7 +84,7 @@ impl Meta {
     }
 
     pub(super) fn drive(&self, password: &str) -> Reconciler {
-        start(self.node.clone(), password.to_owned(), Dialer::default())
+        start(self.node.clone(), password.to_owned(), Dialer::default(), self.folder.path())
     }
 
     /// Makes a change that must be accepted. Returns the epoch.

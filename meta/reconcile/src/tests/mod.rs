@@ -5,6 +5,7 @@ mod check;
 mod config_files;
 mod contents;
 mod copies;
+mod edited_files;
 mod failover;
 mod failover_disks;
 mod failover_evidence;

@@ -355,6 +355,11 @@ impl Masters for ModelServers {
         .await
     }
 
+    async fn save(&self, server: ProcessAt<'_>) -> Result<(), crate::NotSaved> {
+        let asked = self.send(server.address, |_, _| Ok(())).await;
+        asked.map_err(|error| crate::NotSaved::Server((&error).into()))
+    }
+
     async fn reconnect(&self, _: ProcessAt<'_>) -> Result<(), ServerError> {
         Ok(())
     }

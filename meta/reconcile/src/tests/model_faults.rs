@@ -389,10 +389,8 @@ fn sync_kept(world: &mut World) {
         })
     };
     if let Some(address) = world.group().servers.iter().find(is_kept).map(|it| it.address.clone()) {
-        world.apply(
-            Change::GroupSyncBegin(pb::GroupSyncBegin { address, run_id: String::new() }),
-            0,
-        );
+        world
+            .apply(Change::GroupSyncBegin(pb::GroupSyncBegin { address, ..Default::default() }), 0);
     }
 }
 

@@ -100,7 +100,7 @@ fn operate(world: &Shared) {
     let change = if chance <= 2 || world.servers[&address].follows.is_some() {
         Change::GroupPromoteBegin(pb::GroupPromoteBegin { group: 1, target: address })
     } else {
-        Change::GroupSyncBegin(pb::GroupSyncBegin { address, run_id: String::new() })
+        Change::GroupSyncBegin(pb::GroupSyncBegin { address, ..Default::default() })
     };
     world.apply(change, 0);
 }
@@ -162,7 +162,7 @@ async fn calm_down(world: &Shared, seed: u64) {
         };
         for address in strays {
             let change =
-                Change::GroupSyncBegin(pb::GroupSyncBegin { address, run_id: String::new() });
+                Change::GroupSyncBegin(pb::GroupSyncBegin { address, ..Default::default() });
             world.lock().apply(change, 0);
         }
         sleep(Duration::from_secs(1)).await;

@@ -11,7 +11,7 @@ use crate::Operations;
 use crate::server::Marks;
 
 pub(super) async fn sync(meta: &Meta, address: &str) {
-    let change = pb::GroupSyncBegin { address: address.to_owned(), run_id: String::new() };
+    let change = pb::GroupSyncBegin { address: address.to_owned(), ..Default::default() };
     meta.ok(Change::GroupSyncBegin(change)).await;
 }
 
@@ -60,7 +60,11 @@ async fn a_sync_that_the_leader_has_begun_for_one_process_leaves_another_alone()
     let (master, other) = (redis(), redis());
     other.client().run("SET own data");
     let meta = Meta::with_group(&[&master.address(), &other.address()]).await;
-    let change = pb::GroupSyncBegin { address: other.address(), run_id: "earlier".to_owned() };
+    let change = pb::GroupSyncBegin {
+        address: other.address(),
+        run_id: "earlier".to_owned(),
+        saves_data: false,
+    };
     meta.ok(Change::GroupSyncBegin(change)).await;
     let _drive = meta.drive("");
     let failure = meta.settled().await.servers[1].sync_failure.clone();
@@ -154,7 +158,7 @@ async fn a_server_that_serves_another_group_under_another_name_keeps_its_data() 
             || !identity::twins(&meta.state().await).is_empty()
     })
     .await;
-    let change = pb::GroupSyncBegin { address: busy.address(), run_id: String::new() };
+    let change = pb::GroupSyncBegin { address: busy.address(), ..Default::default() };
     let again = meta.node.step(Change::GroupSyncBegin(change)).await;
     assert!(again.is_err(), "it is refused: {again:?}");
     assert!(is_master(&busy));

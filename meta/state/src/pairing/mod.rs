@@ -408,7 +408,11 @@ fn promoted(data: &mut pb::State, step: &Promoted) -> Result<(), Refusal> {
     for (address, run_id) in &step.replicas {
         if groups::find(data, address).is_some() {
             // A server that cannot be synced must not hold up the promotion. `status` names it.
-            let begin = pb::GroupSyncBegin { address: address.clone(), run_id: run_id.clone() };
+            let begin = pb::GroupSyncBegin {
+                address: address.clone(),
+                run_id: run_id.clone(),
+                saves_data: false,
+            };
             let _ = sync::begin(data, &begin);
         }
     }

@@ -179,7 +179,7 @@ pub(crate) fn promote_finish(group: u32, epoch: u64, not_following: &[(&str, &st
 }
 
 pub(crate) fn sync(address: &str) -> Change {
-    Change::GroupSyncBegin(pb::GroupSyncBegin { address: address.into(), run_id: String::new() })
+    Change::GroupSyncBegin(pb::GroupSyncBegin { address: address.into(), ..Default::default() })
 }
 
 pub(crate) fn sync_run(address: &str, order: u64) -> Change {

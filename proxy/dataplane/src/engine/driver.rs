@@ -289,6 +289,12 @@ impl Engine {
         self.handle_events();
     }
 
+    /// Retries at other proxies may have overtaken the held writes of clients that have left.
+    pub fn on_overtaken(&mut self) {
+        self.core.note_overtaken();
+        self.handle_events();
+    }
+
     /// Another shard has a command in flight that explains why this server is silent.
     pub fn on_busy(&mut self, address: &Address) {
         self.core.on_busy(address);

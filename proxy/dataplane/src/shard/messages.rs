@@ -143,6 +143,7 @@ impl Shard {
             ShardMessage::ScriptsShared(waiter) => {
                 self.work(None, |engine| engine.on_scripts_shared(waiter));
             }
+            ShardMessage::Overtaken => self.insist(Engine::on_overtaken),
             ShardMessage::CutOff(is_cut_off) => self.insist(|engine| engine.on_cut_off(is_cut_off)),
             ShardMessage::Busy(address) => self.work(None, |engine| engine.on_busy(&address)),
             ShardMessage::MonitorLines(lines) => {

@@ -146,6 +146,7 @@ fn read_group(topology: &pb::Topology, group: &pb::TopologyGroup, datacenter: &s
             failover_epoch: topology.rules.is_some().then_some(group.failover_epoch),
             is_stranded: group.stranded,
             is_failing_over: group.failing_over,
+            is_promoting: group.promoting,
         },
     }
 }

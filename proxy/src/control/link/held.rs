@@ -1,16 +1,19 @@
 //! Exchanges the [claims of held writes](codis_conventions::held_writes) with the other proxies.
 
 use super::Shared;
-use codis_conventions::held_writes::{LEASE, bounded};
-use codis_proto::link::v1::HeldWrites;
+use codis_conventions::held_writes::{LEASE, PROMPT, bounded};
 use codis_proto::link::v1::proxy_message::Body;
+use codis_proto::link::v1::{HeldWrites, Lateness};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The time between reports: at least, and at most while there are claims.
 const PERIOD_MIN: Duration = Duration::from_millis(2);
 const PERIOD: Duration = Duration::from_millis(250);
+
+/// How long the shards may take to see which clients have closed while the process was frozen.
+const WAKING: Duration = Duration::from_millis(20);
 
 /// Reports this proxy's claims to the leader, for as long as the process runs.
 pub(super) async fn report(shared: Arc<Shared>) {
@@ -31,6 +34,23 @@ pub(super) async fn report(shared: Arc<Shared>) {
         }
         sleep(PERIOD_MIN).await;
     }
+}
+
+/// Whether retries may have overtaken the writes that the topology of `epoch` holds. Requests have
+/// been held `since` that time, and a newer topology has just arrived.
+pub(super) async fn is_overtaken(shared: &Shared, epoch: u64, since: Instant) -> bool {
+    if since.elapsed() < PROMPT {
+        return false;
+    }
+    sleep(WAKING).await;
+    if shared.claims.held().borrow().is_empty() {
+        return false;
+    }
+    let mut answers = shared.lateness.subscribe();
+    // The link may have ended.
+    let _ = shared.done.send(Body::Lateness(Lateness { epoch, is_late: false }));
+    let answer = timeout(LEASE, answers.wait_for(|answer| answer.epoch == epoch)).await;
+    !matches!(answer, Ok(Ok(answer)) if !answer.is_late)
 }
 
 /// Makes the shards respect the claims that the leader has sent last, until their lease ends.

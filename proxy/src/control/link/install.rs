@@ -1,27 +1,23 @@
 //! The task that tells the shards what the link knows: the newest topology, and whether a newer one
 //! could have been missed.
 
-use super::{Received, Status};
+use super::{Received, Shared, held};
 use crate::control::state::State;
 use codis_dataplane::messages::ShardMessage;
 use codis_proto::link::v1::Shares;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use tracing::info;
+use tracing::{info, warn};
 
 /// The proxy counts as cut off after this long without a stream. An election takes less.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(4);
 
 /// Installs each new topology on every shard, and tells them when the proxy is cut off.
-pub(super) async fn install(
-    state: Arc<State>,
-    mut received: watch::Receiver<Option<Received>>,
-    mut status: watch::Receiver<Status>,
-    shares: watch::Sender<Shares>,
-) {
+pub(super) async fn install(state: Arc<State>, shared: Arc<Shared>) {
+    let (mut received, mut status) = (shared.received.subscribe(), shared.status.subscribe());
     let (mut lost_at, mut was_cut_off) = (None, false);
+    let mut held_since = state.topology().holds_requests().then(Instant::now);
     loop {
         // A stream brings its topology before it counts as connected. Shards get them in the same
         // order, so they do not return to a replaced master in between.
@@ -31,6 +27,17 @@ pub(super) async fn install(
             // A new product is at epoch 0, as a proxy without a topology is.
             && (topology.epoch > state.topology().epoch || !state.topology().users.are_known())
         {
+            let epoch = state.topology().epoch;
+            if let Some(since) = held_since
+                && held::is_overtaken(&shared, epoch, since).await
+            {
+                warn!(
+                    "the topology after epoch {epoch} has arrived late: the held writes of closed \
+                     clients fail, because their retries may have run at other proxies"
+                );
+                state.shards.tell_all(|| ShardMessage::Overtaken);
+            }
+            held_since = topology.holds_requests().then(|| held_since.unwrap_or_else(Instant::now));
             info!("applying the topology of epoch {}", topology.epoch);
             state.install_topology(topology);
         }
@@ -42,7 +49,7 @@ pub(super) async fn install(
             state.shards.tell_all(|| ShardMessage::CutOff(is_cut_off));
             if is_cut_off {
                 // Clients may have moved since the last division, so it takes equal shares.
-                shares.send_replace(Shares::default());
+                shared.shares.send_replace(Shares::default());
             }
         }
         let changed = tokio::select! {

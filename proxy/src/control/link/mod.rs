@@ -153,6 +153,8 @@ struct Shared {
     /// What the shards have claimed for closed clients, and what all proxies hold for such clients.
     claims: Arc<SharedClaims>,
     held_elsewhere: watch::Sender<wire::HeldWrites>,
+    /// The leader's last answer to whether the release of such writes is late.
+    lateness: watch::Sender<wire::Lateness>,
     acks: Acks,
     scripts: scripts::Sharing,
     peers: watch::Sender<Listed>,
@@ -256,6 +258,7 @@ impl Link {
             shares: watch::Sender::default(),
             claims: Arc::default(),
             held_elsewhere: watch::Sender::default(),
+            lateness: watch::Sender::default(),
             acks: Acks::new(facts.shards, epoch),
             scripts: scripts::Sharing::default(),
             peers: watch::Sender::new(Listed { list, is_current: false, is_persisted: true }),
@@ -304,9 +307,7 @@ impl Link {
             tokio::spawn(orders::obey(Arc::clone(state), orders, self.shared.done.clone()));
         }
         tokio::spawn(self.setter.dialer.clone().follow(state.configs()));
-        let received = self.shared.received.subscribe();
-        let shares = self.shared.shares.clone();
-        tokio::spawn(install::install(Arc::clone(state), received, self.status(), shares));
+        tokio::spawn(install::install(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(scripts::install(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(limits::divide(Arc::clone(state), Arc::clone(&self.shared)));
         tokio::spawn(stats::report(Arc::clone(state), Arc::clone(&self.shared)));

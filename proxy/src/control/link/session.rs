@@ -309,6 +309,10 @@ impl<'a> Session<'a> {
                 self.shared.held_elsewhere.send_replace(held.clone());
                 Ok(())
             }
+            MemberBody::Lateness(answer) => {
+                self.shared.lateness.send_replace(*answer);
+                Ok(())
+            }
             MemberBody::Verdict(verdict) => {
                 self.shared.status.send_modify(|status| status.failing = verdict.failing);
                 Ok(())

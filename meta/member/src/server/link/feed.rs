@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use codis_proto::link::v1::{MemberMessage, member_message::Body};
@@ -10,6 +11,7 @@ use codis_state::delta;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// How many changes are kept for streams that lag a little. A stream that lags more gets the whole
 /// topology, which is then also smaller.
@@ -34,6 +36,7 @@ struct Encoded {
     from_epoch: u64,
     epoch: u64,
     bytes: Bytes,
+    at: Instant,
 }
 
 impl Feed {
@@ -44,6 +47,11 @@ impl Feed {
     /// The newest epoch, and every later one.
     pub(super) fn epoch(&self) -> watch::Receiver<Option<u64>> {
         self.epoch.subscribe()
+    }
+
+    /// 0 before the first topology.
+    pub(super) fn newest_epoch(&self) -> u64 {
+        self.epoch.borrow().unwrap_or(0)
     }
 
     /// Installs the newest topology and wakes all streams.
@@ -59,8 +67,8 @@ impl Feed {
             return;
         } else {
             let bytes = delta::diff(&inner.newest, newest).encode_to_vec().into();
-            let from_epoch = inner.newest.epoch;
-            inner.changes.push_back(Encoded { from_epoch, epoch: newest.epoch, bytes });
+            let (from_epoch, at) = (inner.newest.epoch, Instant::now());
+            inner.changes.push_back(Encoded { from_epoch, epoch: newest.epoch, bytes, at });
             let excess = inner.changes.len().saturating_sub(CHANGES_KEPT_MAX);
             inner.changes.drain(..excess);
         }
@@ -68,6 +76,13 @@ impl Feed {
         inner.whole = None;
         drop(inner);
         self.epoch.send_replace(Some(newest.epoch));
+    }
+
+    /// For how long there has been a newer topology than that of `epoch`, if that is known.
+    pub(super) fn outdated_for(&self, epoch: u64) -> Option<Duration> {
+        let inner = self.inner.lock();
+        let is_next = |change: &&Encoded| (change.from_epoch..change.epoch).contains(&epoch);
+        inner.changes.iter().find(is_next).map(|change| change.at.elapsed())
     }
 
     /// The next message for a stream that was last sent the epoch `at`, and the epoch after it.

@@ -3,16 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use codis_conventions::held_writes::LEASE;
 use codis_proto::link::v1::proxy_message::Body;
-use codis_proto::link::v1::{Demand, Done, MemberMessage, ProxyMessage, Verdict, member_message};
+use codis_proto::link::v1::{
+    Demand, Done, Lateness, MemberMessage, ProxyMessage, Verdict, member_message,
+};
 use codis_proto::meta::v1::command::Change;
-use codis_proto::meta::v1::{Flush, ProxyRegister};
+use codis_proto::meta::v1::{Flush, Presence, ProxyRegister};
 use codis_state::restore::EPOCHS_SKIPPED;
 use codis_state::version::{V7, check_program};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tonic::{Status, Streaming};
 
+use super::held::Coverage;
 use super::limits::Claim;
 use super::peers::Attendance;
 use super::registry::{Order, RegistryEntry};
@@ -53,6 +57,7 @@ pub(super) struct Stream {
     takes_peers: bool,
     /// Since when the proxy has reached no master although masters answer.
     unreached: Option<Instant>,
+    coverage: Coverage,
 }
 
 /// How a stream ends.
@@ -80,6 +85,7 @@ impl Stream {
         Self {
             scripts: Exchange::new(&links.scripts),
             claim: Claim::new(&links.limits, place.serial),
+            coverage: Coverage::since(links.feed.newest_epoch()),
             links,
             token,
             process,
@@ -232,6 +238,20 @@ impl Stream {
         failing
     }
 
+    /// Tells the proxy whether retries may have overtaken the writes that it holds at `epoch`.
+    async fn answer_lateness(&mut self, epoch: u64) {
+        let (links, token) = (&self.links, self.token.clone());
+        let is_late = self.coverage.is_late(epoch, links.feed.outdated_for(epoch));
+        let is_alone = links.node.read_stale(move |state| {
+            let mut all = state.data().proxies.values();
+            all.all(|proxy| proxy.token == token || proxy.presence() == Presence::Stopped)
+        });
+        let is_late = is_late && !is_alone.await.unwrap_or(false);
+        let body = Some(member_message::Body::Lateness(Lateness { epoch, is_late }));
+        // A proxy that gets no answer takes the release for late.
+        let _ = timeout(LEASE, self.out.send(Ok(MemberMessage { body }))).await;
+    }
+
     /// Adds a client's flush to the history.
     fn record(&self, flush: Flush) {
         let node = self.links.node.clone();
@@ -278,7 +298,11 @@ impl Stream {
             }
             Some(Body::Done(done)) => self.links.registry.done(done),
             Some(Body::Demand(demand)) => self.claim.report(demand),
-            Some(Body::HeldWrites(held)) => self.links.held.report(self.process, held),
+            Some(Body::HeldWrites(held)) => {
+                self.coverage.note(&held, self.links.feed.newest_epoch());
+                self.links.held.report(self.process, held);
+            }
+            Some(Body::Lateness(asked)) => self.answer_lateness(asked.epoch).await,
             Some(Body::Flush(flush)) => self.record(flush),
             Some(Body::Scripts(message)) => self.scripts.take(message),
             Some(Body::Register(_)) => {

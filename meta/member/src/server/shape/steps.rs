@@ -217,7 +217,11 @@ fn await_replica(
         && syncs.take(world, group.id)
     {
         let (address, run_id) = (server.address.clone(), seen.stored_run_id().to_owned());
-        next.change(Change::GroupSyncBegin(pb::GroupSyncBegin { address, run_id }));
+        next.change(Change::GroupSyncBegin(pb::GroupSyncBegin {
+            address,
+            run_id,
+            saves_data: false,
+        }));
     }
     next.problems.push(match &server.sync_failure_code {
         None => problem!(AwaitsReplica { server: server.address, group: group.id }),

@@ -21,11 +21,13 @@ use crate::server::{Observation, ProcessAt, ServerError};
 pub(crate) struct Superseded {
     address: String,
     run_id: String,
+    /// An operator may have put its file there, so its data must be saved first.
+    pub(crate) saves_data: bool,
 }
 
 impl Superseded {
     fn new(address: &str, run_id: &str) -> Superseded {
-        Superseded { address: address.to_owned(), run_id: run_id.to_owned() }
+        Superseded { address: address.to_owned(), run_id: run_id.to_owned(), saves_data: false }
     }
 
     /// The target of a planned promotion that was aborted. No client has written to it.
@@ -123,7 +125,13 @@ pub(crate) fn returned(
         .or_else(|| extra(seen, master, deposed, snapshot))
         .filter(|_| may_have_more);
     let is_kept = extra.is_some_and(|extra| extra.is_kept(group.keep_diverged));
-    let superseded = (!is_kept).then(|| Superseded::new(address, seen.stored_run_id()));
+    let has_own_file = !seen.is_admitted && seen.may_persist() && seen.keys_of_clients() > 0;
+    // A snapshot from the time of the failover or later cannot be a restored one.
+    let may_be_restored = has_own_file && lead(seen, master).is_none_or(|bytes| bytes < 0);
+    let superseded = (!is_kept).then(|| Superseded {
+        saves_data: extra.is_some() && may_be_restored,
+        ..Superseded::new(address, seen.stored_run_id())
+    });
     Some(Return { extra, superseded })
 }
 

@@ -98,6 +98,11 @@ impl Reports {
         }
     }
 
+    /// Whether a proxy has sent a report after this time.
+    pub(crate) fn has_come_since(&self, token: &str, since: Instant) -> bool {
+        self.proxies.lock().get(token).is_some_and(|report| report.at >= since)
+    }
+
     /// Records that a proxy has just reported these servers as overloaded.
     pub(crate) fn note_overloaded(&self, addresses: Vec<String>) {
         let (mut overloaded, now) = (self.overloaded.lock(), Instant::now());

@@ -8,6 +8,7 @@
 //! | The request | Its fate | A direct client |
 //! |---|---|---|
 //! | is for a master that has failed | an error | loses its connection |
+//! | was held at a barrier, of whose end this proxy has heard late | an error | |
 //! | waits for the end of CLIENT PAUSE | dropped, with those behind it | the same |
 //! | blocks | it gets what is available at once | is unblocked |
 //! | reads, and has to queue at an overloaded server | an error | |
@@ -25,6 +26,8 @@ use crate::users::DEFAULT;
 use codis_conventions::errors::ErrorClass;
 
 const FAILED: &str = "it has failed, and the client has closed its side of the connection";
+const OVERTAKEN: &str = "ERR the request was not run: the client has closed its side of the \
+                         connection, and a retry at another proxy may have run meanwhile";
 const OVERLOADED: &str = "ERR the server is overloaded, and the client has closed its side of the \
                           connection: keep it open until all replies have arrived";
 
@@ -117,8 +120,11 @@ impl Engine {
             return None;
         }
         let slots = self.slots_concerned(call).filter(|it| id != ids::EXEC || !it.is_empty())?;
-        let master = self.core.departures.failed_master(session, &slots)?;
-        let text = ErrorClass::ServerDown.text(master, FAILED);
+        let text = match self.core.departures.failed_master(session, &slots) {
+            Some(master) => ErrorClass::ServerDown.text(master, FAILED),
+            None if self.core.departures.is_overtaken(session) => OVERTAKEN.to_owned(),
+            None => return None,
+        };
         if has_begun {
             self.blocking.release_wait(&mut self.core, session, false);
             return None;

@@ -176,6 +176,21 @@ fn a_retry_at_another_proxy_waits_for_a_write_that_a_barrier_has_held() {
 }
 
 #[test]
+fn a_late_release_fails_the_held_writes_of_closed_clients_and_no_others() {
+    let mut rig = patient();
+    lock(&mut rig, true);
+    rig.leaves_after(&["SET k old", "SET j old"]);
+    rig.leaves_after(&["SET k mid"]);
+    rig.next_client();
+    rig.runs(&["SET k new"]);
+    rig.engine.on_overtaken();
+    lock(&mut rig, false);
+    assert_eq!(rig.sets(3), ["k new"]);
+    assert_eq!(rig.engine.core.stats.shard.held_sessions_ended, 2);
+    assert!(rig.engine.core.claims.shared.held().borrow().is_empty());
+}
+
+#[test]
 fn a_write_keeps_its_place_behind_a_login_that_waits() {
     for login in ["AUTH shop any", "HELLO 2 AUTH shop any"] {
         let mut rig = patient();

@@ -272,6 +272,23 @@ fn a_client_that_stops_sending_loses_only_its_requests_for_a_failed_master() {
 }
 
 #[test]
+fn a_master_that_refuses_connections_in_a_planned_promotion_fails_no_write_of_a_closed_client() {
+    let (mut rig, _) = Rig::with_replica();
+    let mut topology = Topology::clone(&rig.engine.core.routes.topology);
+    (topology.epoch, topology.groups[0].tenure.is_promoting) = (topology.epoch + 1, true);
+    topology.slots.iter_mut().for_each(|slot| slot.locked = true);
+    rig.engine.on_topology(&Arc::new(topology));
+    rig.kill_master();
+    rig.send_all(&["SET a old"]);
+    rig.engine.on_client_eof(rig.session);
+    rig.to(100_000);
+    rig.engine.take_effects(Vec::new());
+    rig.kill_master();
+    assert_eq!(rig.engine.core.sessions[rig.session].stall, core::Stall::Parked);
+    assert_eq!(rig.engine.core.stats.shard.held_sessions_ended, 0);
+}
+
+#[test]
 fn wait_fails_for_a_write_that_a_restarted_master_may_have_lost() {
     let (mut rig, master) = Rig::with_replica();
     rig.send_all(&["SET a 1"]);

@@ -1,7 +1,8 @@
 //! Sessions whose clients have sent their last byte, and that still have work.
 //!
 //! [`flow::departures`](crate::engine::flow) decides what becomes of their requests. This is the
-//! record that it decides by: which masters have failed since a client has left.
+//! record that it decides by: which masters have failed since a client has left, and whether
+//! its retries may have run elsewhere.
 //!
 //! Such sessions do not count for `proxy_max_clients`, but each has a descriptor and its input.
 //! Nothing can slow down clients that wait for no reply. So when a shard has too many, the older
@@ -20,12 +21,14 @@ use std::rc::Rc;
 /// A master that has failed, and the slots that it had.
 type Failure = Rc<(Address, SlotSet)>;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Departure {
     at_us: u64,
     /// The size of its input at that time.
     bytes: usize,
     failures: Vec<Failure>,
+    /// Retries at other proxies may have run before its held writes.
+    is_overtaken: bool,
     /// It has been counted in the metrics.
     has_lost_request: bool,
 }
@@ -51,7 +54,11 @@ impl Departures {
     }
 
     pub(crate) fn has_failures(&self, session: SessionId) -> bool {
-        self.sessions.get(&session).is_some_and(|departure| !departure.failures.is_empty())
+        self.sessions.get(&session).is_some_and(|it| it.is_overtaken || !it.failures.is_empty())
+    }
+
+    pub(crate) fn is_overtaken(&self, session: SessionId) -> bool {
+        self.sessions.get(&session).is_some_and(|departure| departure.is_overtaken)
     }
 
     /// Records that a request of a session does not run. Returns whether it is the first.
@@ -79,7 +86,7 @@ impl Core {
     pub(crate) fn note_departure(&mut self, session: SessionId) {
         let bytes = self.sessions[session].waiting_input().len();
         let failures = self.failures(|index, group| self.is_down(index, group));
-        let departure = Departure { at_us: self.now_us, bytes, failures, has_lost_request: false };
+        let departure = Departure { at_us: self.now_us, bytes, failures, ..Departure::default() };
         self.departures.sessions.insert(session, departure);
         self.departures.bytes += bytes;
         self.resends.is_due |= self.resends.has_requests_of(session);
@@ -133,13 +140,16 @@ impl Core {
     }
 
     /// Whether a master is being replaced, or has refused a new connection. A lost connection
-    /// alone proves nothing, and neither does a fence.
+    /// alone proves nothing, and neither does a fence. In a planned promotion, the server may
+    /// already have become a replica.
     fn is_down(&self, index: GroupIndex, group: &Group) -> bool {
         let servers = self.routes.master(index).map(|it| &self.routes.servers[usize::from(it)]);
         let shared = || servers.iter().flat_map(|it| it.shared()).map(|it| &self.backends[it]);
         let has_failed = |target: &Backend| target.attempts > 1 && !target.was_fenced;
         group.tenure.is_failing_over
-            || shared().any(has_failed) && shared().all(|target| target.state != State::Ready)
+            || !group.tenure.is_promoting
+                && shared().any(has_failed)
+                && shared().all(|target| target.state != State::Ready)
     }
 
     /// The present masters that meet a condition.
@@ -181,6 +191,20 @@ impl Core {
             false => self.failures(|index, it| it.master == *address && self.is_down(index, it)),
         };
         self.add_failures(&failures);
+    }
+
+    /// Records that the sessions which wait at a barrier, or behind those, must not write any more.
+    pub(crate) fn note_overtaken(&mut self) {
+        let mut concerned = Vec::new();
+        for (session, departure) in &mut self.departures.sessions {
+            if matches!(self.sessions[*session].stall, Stall::Parked | Stall::Held | Stall::Order)
+                || self.resends.has_requests_of(*session)
+            {
+                departure.is_overtaken = true;
+                concerned.push(*session);
+            }
+        }
+        concerned.into_iter().for_each(|session| self.offer_again(session));
     }
 
     fn add_failures(&mut self, failures: &[Failure]) {

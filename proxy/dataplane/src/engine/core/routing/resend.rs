@@ -285,7 +285,9 @@ impl Core {
         let origin = &held.origin;
         let own = self.slots_of(&held.unit, origin.database);
         let slots = if own.is_empty() { origin.slots } else { own };
-        if self.departures.failed_master(session, &slots).is_some() {
+        if self.departures.failed_master(session, &slots).is_some()
+            || self.departures.is_overtaken(session)
+        {
             return Fate::Fail;
         }
         let server = match self.routes.locate(&slots) {
