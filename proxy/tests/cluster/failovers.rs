@@ -159,6 +159,7 @@ fn an_address_that_leads_to_the_server_of_another_group_is_not_used() {
     converges("the replica has it", || {
         replica.client().call(&["GET", &key]) == Value::bulk("kept")
     });
+    bed.admin.await_in_sync(&[replica.address()]);
     let stranger = &bed.servers[1][0];
     own.kill();
     name.set_upstream(&stranger.address());
